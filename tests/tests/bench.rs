@@ -29,6 +29,21 @@ fn the_target_is_as_slow_and_unwilling_as_it_is_told_to_be() -> Result<()> {
 }
 
 #[test]
+fn no_answer_comes_sooner_than_a_slow_disk_allows() -> Result<()> {
+    for system in ["convoy", "postfix"] {
+        let options = format!("--only flow --system {system} --messages 40 --sync-delay 40");
+        let figures = figures(&options)?;
+        ensure!(figures["accept_ms_p50"]["median"].as_f64() >= Some(40.0), "{system}: {figures}");
+    }
+    Ok(())
+}
+
+#[test]
+fn mail_that_is_put_off_comes_out_within_the_run() -> Result<()> {
+    figures("--only deferrals --system convoy --messages 100").map(drop)
+}
+
+#[test]
 fn a_backlog_comes_out_once_after_a_restart() -> Result<()> {
     let figures = figures("--only backlog --messages 100")?;
     ensure!(figures["queued"]["median"] == 1000.0, "{figures}");

@@ -85,6 +85,7 @@ const BACKLOG: &[Row] = &[
     ("draining, MiB", Convoy, Itself(Figure::DrainMemory), Most(400.0)),
     ("rate of the last tenth, % of the first", Convoy, Itself(Figure::Growth), Least(80.0)),
     ("CPU of the last tenth, % of the first", Convoy, Itself(Figure::GrowthCpu), Most(110.0)),
+    ("accepting after a kill, s", Convoy, Itself(Figure::Recovered), Most(2.0)),
     ("accepting after a restart, s", Convoy, Itself(Figure::Ready), Most(2.0)),
     ("sending after a restart, s", Convoy, Itself(Figure::Sending), Most(5.0)),
 ];

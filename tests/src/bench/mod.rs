@@ -14,6 +14,7 @@ pub mod letter;
 pub mod plots;
 pub mod report;
 pub mod scenarios;
+pub mod slow_disk;
 pub mod source;
 pub mod stage;
 pub mod statistics;

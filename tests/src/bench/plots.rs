@@ -25,9 +25,9 @@ pub fn page(report: &Report) -> String {
     let mut page = format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Convoy: bench</title>\
          <style>{STYLE}</style><h1>Convoy beside other servers</h1>\
-         <p>{} processors. Medians of all rounds; what the figures mean is in \
+         <p>{}. Medians of all rounds; what the figures mean is in \
          docs/performance.md.</p>\n",
-        report.cores
+        report.machine()
     );
     if let Some(goals) = report.goals() {
         let _infallible = write!(page, "<h2>goals</h2>{}", table(&goals));

@@ -1,6 +1,7 @@
 //! What came out of all runs: tables for people, JSON for programs.
 
 use std::path::Path;
+use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
@@ -28,6 +29,8 @@ pub struct Run {
 pub struct Report {
     /// Processors.
     pub cores: usize,
+    /// How much longer each sync was made to take.
+    pub sync_delay: Option<Duration>,
     /// The comparisons, in order.
     pub scenarios: Vec<Scenario>,
     /// All runs.
@@ -93,10 +96,17 @@ impl Report {
         self.runs.iter().all(|run| run.result.is_ok())
     }
 
+    /// What all was measured on.
+    #[must_use]
+    pub fn machine(&self) -> String {
+        let slowed = self.sync_delay.map(|delay| format!(", each sync held up for {delay:?}"));
+        format!("{} processors{}", self.cores, slowed.unwrap_or_default())
+    }
+
     /// The tables.
     #[must_use]
     pub fn table(&self) -> String {
-        let mut text = String::new();
+        let mut text = format!("\n{}\n", self.machine());
         for scenario in &self.scenarios {
             let Scenario { name, about, .. } = scenario;
             text += &format!("\n{name}: {about}\n{}", aligned(&self.rows(scenario)));
@@ -181,6 +191,7 @@ impl Report {
         });
         json!({
             "cores": self.cores,
+            "sync_delay_ms": self.sync_delay.map(|delay| delay.as_secs_f64() * 1e3),
             "goals": goals.collect::<Vec<_>>(),
             "scenarios": scenarios.collect::<Vec<_>>(),
             "skipped": skipped.collect::<Vec<_>>(),
@@ -276,7 +287,7 @@ mod tests {
         let scenario = scenarios().into_iter().find(|scenario| scenario.name == "flow");
         let scenario = scenario.expect("there is one");
         let scenarios = vec![scenario.clone()];
-        let report = Report { cores: 2, scenarios, runs, skipped: Vec::new() };
+        let report = Report { scenarios, runs, ..Report::default() };
         let ratio = report.ratio(&scenario, System::Convoy, System::Postfix).expect("two pairs");
         assert_eq!((ratio.median, ratio.least, ratio.most), (7.5, 5.0, 10.0));
         assert!(!report.is_good());

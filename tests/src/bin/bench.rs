@@ -8,13 +8,13 @@ use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use convoy_tests::bench::figures::{Figure, Sample};
 use convoy_tests::bench::flow::Workload;
-use convoy_tests::bench::plots;
 use convoy_tests::bench::report::{Report, Run};
 use convoy_tests::bench::scenarios::{Scenario, scenarios};
 use convoy_tests::bench::source::Amount;
 use convoy_tests::bench::stage::Bench;
 use convoy_tests::bench::systems::System;
 use convoy_tests::bench::target::Behaviour;
+use convoy_tests::bench::{plots, slow_disk};
 
 /// Measures how fast servers take mail and pass it on, both over TLS, and what it costs them.
 #[derive(Debug, Parser)]
@@ -88,6 +88,10 @@ struct Arguments {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     target_connections: Option<u32>,
 
+    /// Let every sync of every server take so much longer, as on a slower disk.
+    #[arg(long, value_name = "MS", value_parser = milliseconds)]
+    sync_delay: Option<Duration>,
+
     /// Decides on texts, and on which message has which size.
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u32,
@@ -124,6 +128,7 @@ struct Arguments {
 
 const EXAMPLES: &str = "Examples:
   bench --only flow
+  bench --only flow --only latency --sync-delay 4
   bench --only flow --system convoy --repeat 1 --messages 20000 --keep
   bench --only flow --system convoy,postfix --size 20k --sessions 50 --line 'queue-partitions 2'
 
@@ -139,6 +144,10 @@ fn size(text: &str) -> Result<usize> {
     let number: usize = digits.parse().context("a size is a number, with k or m after it")?;
     let size = number.checked_mul(unit).filter(|size| *size <= 64 << 20);
     size.context("messages have 64m at most")
+}
+
+fn milliseconds(text: &str) -> Result<Duration> {
+    Ok(Duration::try_from_secs_f64(text.parse::<f64>()? / 1e3)?)
 }
 
 #[tokio::main]
@@ -198,6 +207,9 @@ fn behaviour(arguments: &Arguments, mut target: Behaviour) -> Behaviour {
 }
 
 async fn all(arguments: &Arguments) -> Result<bool> {
+    if let Some(delay) = arguments.sync_delay.filter(|_| !slow_disk::is_slowed()) {
+        return Ok(slow_disk::run_slowed(delay).await?.success());
+    }
     let mut bench = Bench::new(&arguments.directory)?;
     bench.lines.clone_from(&arguments.line);
     bench.seed = arguments.seed;
@@ -205,6 +217,7 @@ async fn all(arguments: &Arguments) -> Result<bool> {
     bench.peers = std::path::absolute(&arguments.peers)?;
     let mut report = Report {
         cores: std::thread::available_parallelism().map_or(1, usize::from),
+        sync_delay: arguments.sync_delay,
         ..Report::default()
     };
     let wanted = |scenario: &Scenario| {

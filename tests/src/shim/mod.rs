@@ -18,6 +18,9 @@ const FAILURES: u64 = 8;
 const WALL: u64 = 16;
 const CONTROL: usize = 24;
 
+/// The variable by which a disk is slow all the time.
+pub const ALWAYS_SLOW: &str = "CHAOS_DELAY_US";
+
 /// Names in a node's directory that are the harness's own, or logs for people.
 const OURS: [&str; 6] =
     ["config", "stderr", "mtad.log", "mtad.sock", "chaos-control", "chaos-synced"];
@@ -45,6 +48,13 @@ impl Shim {
             .context("there is no C compiler")?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         Ok(Self { library })
+    }
+
+    /// The environment of any program all of whose syncs take so much longer.
+    #[must_use]
+    pub fn always_slow(&self, delay: Duration) -> [(&'static str, String); 2] {
+        let library = self.library.display().to_string();
+        [("LD_PRELOAD", library), (ALWAYS_SLOW, delay.as_micros().to_string())]
     }
 
     /// The environment of a node in `directory` that lets the library in.

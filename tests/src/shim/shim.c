@@ -1,7 +1,8 @@
 /* Stands between a node and its disk and clock, by LD_PRELOAD.
  *
  * What to do is in a file that the harness writes and this library maps ($CHAOS_CONTROL): how much
- * longer a sync takes, how many of the next ones fail, and how far the wall clock is off.
+ * longer a sync takes, how many of the next ones fail, and how far the wall clock is off. Without
+ * such a file, every sync takes $CHAOS_DELAY_US microseconds longer.
  *
  * Which bytes of which file are on stable storage is told in another file ($CHAOS_SYNCED): after
  * each sync that worked, the file's device and number and its length before it. After the end of
@@ -48,6 +49,9 @@ __attribute__((constructor)) static void start(void) {
             control = map;
         close(fd);
     }
+    const char *delay = getenv("CHAOS_DELAY_US");
+    if (delay)
+        none.delay_us = strtoull(delay, NULL, 10);
     path = getenv("CHAOS_SYNCED");
     if (path)
         synced = open(path, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0600);

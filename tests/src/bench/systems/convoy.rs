@@ -61,7 +61,7 @@ fn configuration(setting: &Setting) -> String {
         "smtp-server-tls-certificate {}\ntotal-max-smtp-in 2000\n\
          <source 0/0>\n always-allow-relaying yes\n allow-starttls yes\n</source>\n\
          <domain *>\n smtp-hosts [{}]:{}\n use-starttls yes\n require-starttls yes\n\
-         \x20retry-after 1s\n</domain>\n\
+         \x20retry-after 1s\n retry-recipients-after 1s\n</domain>\n\
          <acct-file acct.csv>\n records d, b\n</acct-file>\n{}\n",
         setting.certificate.display(),
         setting.target.ip(),

@@ -8,6 +8,7 @@ use tokio::process::Command;
 use super::program::Program;
 use super::{Kind, Running, Setting};
 use crate::programs::{free_port, run};
+use crate::shim::ALWAYS_SLOW;
 
 /// The user that the package is built for, which only its installation makes. Exim sees it in a
 /// view of the file system that ends with it.
@@ -52,7 +53,8 @@ exec \"$2/exim/usr/sbin/exim4\" -C \"$2/exim.conf\" -bdf -q10s";
 /// Mail goes out at once whatever came before it over the same connection.
 fn configuration(setting: &Setting, port: u16) -> String {
     format!(
-        "primary_hostname = exim.example\nkeep_environment = LD_LIBRARY_PATH\n\
+        "primary_hostname = exim.example\n\
+         keep_environment = LD_LIBRARY_PATH : LD_PRELOAD : {ALWAYS_SLOW}\n\
          exim_path = {here}/exim/usr/sbin/exim4\ndeliver_drop_privilege\n\
          spool_directory = {here}/spool\nlog_file_path = {here}/spool/%slog\n\
          pid_file_path = {here}/exim.pid\n\

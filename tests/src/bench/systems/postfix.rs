@@ -4,11 +4,14 @@ use anyhow::{Context, Result};
 
 use super::{Kind, Running, Setting};
 use crate::programs::{Postfix, free_port};
+use crate::shim::ALWAYS_SLOW;
 
 pub(super) async fn start(setting: &Setting) -> Result<Running> {
     let (port, encrypted) = (free_port()?, free_port()?);
     let settings = format!(
         "relayhost = [{}]:{}\n\
+         import_environment = MAIL_CONFIG MAIL_DEBUG MAIL_LOGTAG TZ LANG=C POSTLOG_SERVICE \
+         POSTLOG_HOSTNAME LD_PRELOAD {ALWAYS_SLOW}\n\
          smtpd_tls_security_level = may\nsmtpd_tls_cert_file = {cert}\n\
          smtpd_tls_key_file = {cert}\n\
          smtp_tls_security_level = encrypt\nsmtp_tls_connection_reuse = yes\n\
