@@ -3,19 +3,22 @@
 //! While earlier entries are on their way, commands gather; then up to 64 of them, or a megabyte,
 //! make one entry. One entry is on its way at a time, and a few more that are full. An entry is so
 //! until it is applied, so that a state that lags holds the proposer back. What waits is bounded in
-//! number and in bytes.
+//! number and in bytes. Where commits are slow, an entry may [`linger`] for clients.
+
+mod linger;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
+use self::linger::Linger;
 use super::cluster::Cluster;
 use super::command::{self, Draft, ENTRY_BYTES, ENTRY_COMMANDS, ENTRY_ROWS};
 use super::format::FORMATS;
 use super::machine::Answer;
 use super::raft::group::{Group, ProposeError, Proposed};
-use crate::clock;
+use crate::clock::{self, Instant};
 use crate::id::Locator;
 
 /// Entries on their way at a time. With more of them each would be smaller, and an entry costs much
@@ -23,7 +26,7 @@ use crate::id::Locator;
 const IN_FLIGHT: u32 = 1;
 /// Those beside them that are full: nothing would be gained if more came before they go.
 const FULL_IN_FLIGHT: u32 = 3;
-/// An entry with so many bytes counts as full.
+/// An entry with so many bytes counts as full, like one with all the commands that it may have.
 const FULL_BYTES: usize = ENTRY_BYTES / 2;
 /// Commands that may wait.
 const WAITING: usize = 4096;
@@ -73,10 +76,13 @@ pub(crate) type Level = watch::Receiver<Arc<Cluster>>;
 struct Way {
     group: Arc<Group>,
     level: Level,
+    linger: Arc<Linger>,
 }
 
 struct Item {
     draft: Draft,
+    /// Its client may bring another one when it is answered.
+    is_offered: bool,
     when: When,
     /// An earlier try may be committed.
     in_doubt: bool,
@@ -89,6 +95,7 @@ pub(crate) struct Proposer {
     tx: mpsc::Sender<Item>,
     /// Kilobytes that may still come.
     pub(super) bytes: Arc<Semaphore>,
+    linger: Arc<Linger>,
     stop: watch::Sender<bool>,
     idle: Arc<Semaphore>,
 }
@@ -99,8 +106,9 @@ impl Proposer {
         let (tx, rx) = mpsc::channel(WAITING);
         let (stop, stopped) = watch::channel(false);
         let idle = Arc::new(Semaphore::new(0));
-        tokio::spawn(run(Way { group, level }, rx, stopped, idle.clone()));
-        Self { tx, bytes: Arc::new(Semaphore::new(WAITING_KIB as usize)), stop, idle }
+        let linger = Arc::<Linger>::default();
+        tokio::spawn(run(Way { group, level, linger: linger.clone() }, rx, stopped, idle.clone()));
+        Self { tx, bytes: Arc::new(Semaphore::new(WAITING_KIB as usize)), linger, stop, idle }
     }
 
     /// Queues a command if there is room.
@@ -112,8 +120,12 @@ impl Proposer {
         let bytes = self.bytes.clone().try_acquire_many_owned(kib(&draft));
         let bytes = bytes.map_err(|_| Failure::Busy)?;
         let (tx, rx) = oneshot::channel();
-        match self.tx.try_send(Item { draft, when, in_doubt: false, tx, _bytes: bytes }) {
-            Ok(()) => Ok(rx),
+        let item = Item { draft, is_offered: true, when, in_doubt: false, tx, _bytes: bytes };
+        match self.tx.try_send(item) {
+            Ok(()) => {
+                self.linger.came();
+                Ok(rx)
+            }
             Err(mpsc::error::TrySendError::Full(_)) => Err(Failure::Busy),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(Failure::Stopping),
         }
@@ -124,7 +136,7 @@ impl Proposer {
         let bytes = self.bytes.clone().acquire_many_owned(kib(&draft)).await;
         let bytes = bytes.map_err(|_| Failure::Stopping)?;
         let (tx, rx) = oneshot::channel();
-        let item = Item { draft, when, in_doubt: false, tx, _bytes: bytes };
+        let item = Item { draft, is_offered: false, when, in_doubt: false, tx, _bytes: bytes };
         self.tx.send(item).await.map_err(|_| Failure::Stopping)?;
         rx.await.unwrap_or(Err(Failure::Unknown))
     }
@@ -156,10 +168,11 @@ async fn run(
         let Ok(flight) = flights.clone().acquire_owned().await else { break };
         let first = match carried.take() {
             Some(item) => item,
-            None => match next(&mut rx, &mut stopped).await {
-                Some(item) => item,
-                None => break,
-            },
+            None => {
+                way.linger.wait(ENTRY_COMMANDS.saturating_sub(rx.len())).await;
+                let Some(item) = next(&mut rx, &mut stopped).await else { break };
+                item
+            }
         };
         let batch;
         (batch, carried) = gather(first, &mut rx);
@@ -207,18 +220,20 @@ fn gather(first: Item, rx: &mut mpsc::Receiver<Item>) -> (Vec<Item>, Option<Item
 }
 
 fn is_full(batch: &[Item]) -> bool {
-    batch.iter().map(|item| item.draft.size_bytes).sum::<usize>() >= FULL_BYTES
+    batch.len() >= ENTRY_COMMANDS
+        || batch.iter().map(|item| item.draft.size_bytes).sum::<usize>() >= FULL_BYTES
 }
 
 /// Proposes a batch, and leaves the rest to a task, so that the next batch can follow at once.
 async fn propose(way: &Way, mut batch: Vec<Item>, flight: OwnedSemaphorePermit) {
+    let mut began = clock::monotonic();
     let proposed = start(way, &mut batch).await;
     let way = way.clone();
     tokio::spawn(async move {
-        let until = clock::monotonic() + RETRY_FOR;
+        let until = began + RETRY_FOR;
         let mut attempt = Some((batch, proposed));
         while let Some((batch, proposed)) = attempt.take() {
-            let mut left = finish(&way.group, batch, proposed).await;
+            let mut left = finish(&way, batch, proposed, began).await;
             if left.is_empty() {
                 break;
             }
@@ -227,6 +242,7 @@ async fn propose(way: &Way, mut batch: Vec<Item>, flight: OwnedSemaphorePermit) 
                 break;
             }
             tokio::time::sleep(RETRY_EVERY).await;
+            began = clock::monotonic();
             let proposed = start(&way, &mut left).await;
             attempt = Some((left, proposed));
         }
@@ -243,9 +259,10 @@ async fn start(way: &Way, batch: &mut [Item]) -> Result<Proposed, ProposeError> 
 
 /// Answers the commands of an entry; gives those that should be proposed again.
 async fn finish(
-    group: &Group,
+    Way { group, linger, .. }: &Way,
     batch: Vec<Item>,
     proposed: Result<Proposed, ProposeError>,
+    began: Instant,
 ) -> Vec<Item> {
     let mut proposed = match proposed {
         Ok(proposed) => proposed,
@@ -255,6 +272,10 @@ async fn finish(
         Ok(id) => id,
         Err(error) => return again(batch, error),
     };
+    if !is_full(&batch) {
+        let clients = batch.iter().filter(|item| item.is_offered).count();
+        linger.answered(clients, clock::monotonic() - began);
+    }
     let mut waiting = Vec::new();
     for (slot, item) in (0u16..).zip(batch) {
         let at = Locator { group: group.id(), index: entry.index, slot };
@@ -326,7 +347,8 @@ mod tests {
             let (tx, rx) = oneshot::channel();
             let bytes = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
             let (draft, when) = (Draft::expire(Timestamp(1)), When::Committed);
-            let mut left = vec![Item { draft, when, in_doubt: false, tx, _bytes: bytes }];
+            let mut left =
+                vec![Item { draft, is_offered: true, when, in_doubt: false, tx, _bytes: bytes }];
             for error in &errors {
                 left = again(left, *error);
                 assert_eq!(left.len(), 1, "it is tried again after {errors:?}");

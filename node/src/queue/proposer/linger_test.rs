@@ -1,0 +1,121 @@
+//! Clients and commits in a time that is only counted.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+
+use futures_util::FutureExt as _;
+
+use super::*;
+
+const MS: Duration = Duration::from_millis(1);
+const ROOM: usize = 64;
+
+/// How mail comes.
+#[derive(Clone, Copy)]
+enum Source {
+    /// From so many clients, each so long after its last answer.
+    Sessions(u32, Duration),
+    /// One message after another, so far apart.
+    Paced(Duration),
+}
+
+/// Of each of some thousand messages, how long it took until its answer; sorted.
+fn answers(source: Source, commit: Duration, lingers: bool) -> Vec<Duration> {
+    const MESSAGES: u32 = 20_000;
+    let (mut now, mut clients) = (monotonic(), Clients::default());
+    let (count, apart) = match source {
+        Source::Sessions(count, _) => (count, commit / count),
+        Source::Paced(apart) => (MESSAGES + 1000, apart),
+    };
+    let mut coming: BTreeSet<_> = (0..count).map(|n| (now + apart * n, n)).collect();
+    let (mut waiting, mut times) = (Vec::new(), Vec::new());
+    // Lets the next message come, unless that is after `until`.
+    let next = |coming: &mut BTreeSet<(Instant, u32)>, until| {
+        if coming.first()?.0 <= until { coming.pop_first() } else { None }
+    };
+    while times.len() < MESSAGES as usize {
+        if let Some(until) = clients.wait(now, ROOM).filter(|_| lingers) {
+            now = loop {
+                let Some(message) = next(&mut coming, until) else { break until };
+                waiting.push(message);
+                if clients.came() {
+                    break message.0;
+                }
+            };
+            clients.waited();
+        }
+        if waiting.is_empty() {
+            let message = coming.pop_first().unwrap();
+            clients.came();
+            waiting.push(message);
+            now = now.max(message.0);
+        }
+        let entry = std::mem::take(&mut waiting);
+        now += commit;
+        while let Some(message) = next(&mut coming, now) {
+            clients.came();
+            waiting.push(message);
+        }
+        clients.answered(now, entry.len(), commit);
+        for (came, number) in entry {
+            times.push(now - came);
+            if let Source::Sessions(_, way) = source {
+                coming.insert((now + way, number));
+            }
+        }
+    }
+    times.sort();
+    times
+}
+
+#[test]
+fn sessions_on_a_slow_disk_wait_for_one_commit_and_not_for_two() {
+    let median = |lingers| answers(Source::Sessions(20, MS), 5 * MS, lingers)[10_000];
+    assert_eq!((median(false), median(true)), (9 * MS, 5 * MS));
+}
+
+#[test]
+fn nobody_is_waited_for_where_commits_are_quick() {
+    let all = |lingers| answers(Source::Sessions(20, MS / 10), MS, lingers);
+    assert!(all(true) == all(false));
+}
+
+#[test]
+fn mail_at_a_pace_of_its_own_is_hardly_held_up() {
+    for apart in [MS / 4, MS, 3 * MS, 7 * MS, 100 * MS] {
+        let times = answers(Source::Paced(apart), 5 * MS, true);
+        // Without any wait, a message takes the rest of one commit and its own.
+        let held = times.iter().filter(|time| **time > 10 * MS).count();
+        assert!(held < times.len() / 100, "{held} when {apart:?} apart");
+    }
+}
+
+#[test]
+fn neither_are_sessions_that_have_time_to_spare() {
+    let times = answers(Source::Sessions(20, 12 * MS), 5 * MS, true);
+    assert!(times[times.len() * 98 / 100] <= 10 * MS);
+}
+
+#[test]
+fn one_slow_commit_and_a_full_entry_are_no_reason_to_wait() {
+    let (now, mut clients) = (monotonic(), Clients::default());
+    for (took, room, expected) in
+        [(900, ROOM, None), (5, ROOM, Some(8)), (900, 3, None), (900, ROOM, Some(20))]
+    {
+        clients.answered(now, 4, took * MS);
+        assert_eq!(clients.wait(now, room), expected.map(|ms| now + ms * MS), "{took} {room}");
+    }
+}
+
+#[tokio::test]
+async fn the_last_client_ends_the_wait() {
+    let linger = Linger::default();
+    let until = monotonic() + Duration::from_secs(3600);
+    linger.clients.lock().state = State::Away { clients: 2, until };
+    let mut wait = pin!(linger.wait(ROOM));
+    for _ in 0..2 {
+        assert!(wait.as_mut().now_or_never().is_none());
+        linger.came();
+    }
+    assert!(wait.now_or_never().is_some());
+}
