@@ -49,8 +49,8 @@ pub(super) const MAX_BUFFERED_BYTES: usize = 32 * 1024;
 /// Bytes read at a time.
 pub(super) const READ_BYTES: usize = 16 * 1024;
 /// Bytes taken from the socket at a time below TLS. The library itself asks for 4 KiB, which would be
-/// several system calls for most messages.
-const RECORD_BYTES: usize = 8 * 1024;
+/// several system calls for most messages, and a thousand for a long one.
+const RECORD_BYTES: usize = 32 * 1024;
 /// Replies collected before they are sent.
 pub(super) const MAX_UNSENT_BYTES: usize = 16 * 1024;
 /// After the last reply, what the client still sends is read for so long and so far, so that the

@@ -241,6 +241,8 @@ impl Queue {
         if body.len() <= CHUNK_BYTES {
             return Ok(None);
         }
+        let member = self.members.get(&group).ok_or(Failure::NotLeader)?;
+        let _place = member.long_bodies.acquire().await.map_err(|_| Failure::Stopping)?;
         let starts = (0..body.len()).step_by(CHUNK_BYTES);
         let pieces = starts.map(|start| {
             let piece = body.slice(start..body.len().min(start + CHUNK_BYTES));

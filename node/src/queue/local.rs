@@ -12,7 +12,7 @@ use convoy_proto::storage as proto;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
 use super::apply::PartitionMachine;
@@ -48,6 +48,9 @@ use crate::id::{GroupId, NodeId};
 const LAYOUT: u32 = 1;
 /// So many cores keep one partition busy with new messages.
 const CORES_PER_PARTITION: usize = 4;
+/// Long bodies whose pieces go into one group at a time. If all took turns, each would be in the store
+/// until all are complete, too long for its buffer.
+const LONG_BODIES: usize = 2;
 /// Threads that read.
 const READERS: usize = 4;
 /// How long a start may take to find out what was committed before.
@@ -140,6 +143,8 @@ pub enum QueueError {
 pub(super) struct Member {
     pub group: Arc<Group>,
     pub proposer: Proposer,
+    /// Places for long bodies that are being stored.
+    pub long_bodies: Semaphore,
     /// The epoch of its state, for readers.
     pub epoch: Arc<AtomicU16>,
     /// Messages that earlier entries brought are finished.
@@ -219,7 +224,8 @@ impl Queue {
             let proposer = Proposer::start(group.clone(), opened.meta.cluster.clone());
             groups.insert(id, group.clone());
             let (epoch, open_from) = (applier.epoch(), AtomicU64::default());
-            members.insert(id, Member { group, proposer, epoch, open_from });
+            let long_bodies = Semaphore::new(LONG_BODIES);
+            members.insert(id, Member { group, proposer, long_bodies, epoch, open_from });
         }
         // Files that cannot be written hold accounting up, and nothing else.
         alone.retain(|group| group.id() != GroupId::ACCOUNTING);
@@ -309,12 +315,29 @@ impl Queue {
         let full = matches!(*self.pressure.borrow(), Pressure::DiskFull { .. });
         let log_bytes = if full { 0 } else { self.log_bytes };
         let share = log_bytes / self.members.len().max(1) as u64;
-        for member in self.members.values() {
-            member.group.bound_log(share).await;
+        let mut purges = Vec::new();
+        for Member { group, .. } in self.members.values() {
+            purges.extend(group.bound_log(share).await.map(|upto| group.bounded(upto)));
+        }
+        if let Err(error) = self.turn_buffer(join_all(purges)).await {
+            tracing::warn!("More is written to the disk than need be: {error}.");
+        }
+        if let Err(error) = self.reader.read(|database| database.uncache_logs()).await {
+            tracing::debug!("Write-ahead logs stay in memory: {error}.");
         }
         if full && let Err(error) = self.reader.read(|database| database.reclaim()).await {
             tracing::warn!("No room on the disk could be given back: {error}.");
         }
+    }
+
+    /// Ends the buffer of new bodies right after a purge, when few of them are needed. Were it left to get
+    /// full, all that came since the last purge would be written a second time.
+    async fn turn_buffer(&self, purged: impl Future) -> Result<(), StoreError> {
+        if self.reader.read(|database| database.wants_turn()).await? {
+            purged.await;
+            self.reader.read(|database| database.turn()).await?;
+        }
+        Ok(())
     }
 
     /// Proposes a command to the leader of its group, wherever that is, and waits for its answer.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use tempfile::TempDir;
 use tonic::transport::{Channel, Endpoint};
 
@@ -611,6 +612,42 @@ async fn a_log_that_is_too_long_is_purged_and_live_messages_stay() {
     assert!(body(places[0]).await, "a live message keeps its bytes");
     assert!(body(places[39]).await, "the last entries are kept");
     assert_eq!(queue.body(places[0]).await.unwrap().len(), 20_000);
+    queue.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bodies_that_are_sent_at_once_get_into_no_file_but_the_log() {
+    const BYTES: usize = 100_000;
+    let dir = TempDir::new().unwrap();
+    let queue = Queue::open(options(dir.path(), 1)).await.unwrap();
+    for id in 1..=240 {
+        let at = submit(&queue, fixture::submission(id, &["a@x.example"], vec![b'x'; BYTES])).await;
+        let results = vec![fixture::result(0, Class::Delivered)];
+        queue.report(term(&queue), &fixture::report(at, results)).await.unwrap();
+        // Three quarters of a buffer.
+        if id % 30 == 0 {
+            queue.bound_logs().await;
+        }
+    }
+    queue.shutdown().await;
+    let files = dir.path().read_dir().unwrap().map(|file| file.unwrap());
+    let blobs = files.filter(|file| file.file_name().as_encoded_bytes().ends_with(b".blob"));
+    let written: u64 = blobs.map(|file| file.metadata().unwrap().len()).sum();
+    assert!(written < 50 * BYTES as u64, "{written}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_messages_wait_for_each_other_and_short_ones_pass_them() {
+    let dir = TempDir::new().unwrap();
+    let queue = Queue::open(options(dir.path(), 1)).await.unwrap();
+    let places = &queue.members[&GROUP].long_bodies;
+    let others = places.acquire_many(places.available_permits() as u32).await.unwrap();
+    let mut long = queue.submit(fixture::submission(1, &["a@x.example"], vec![b'x'; 3 << 20]));
+    assert!((&mut long).now_or_never().is_none());
+    let short = submit(&queue, fixture::submission(2, &["a@x.example"], "text")).await;
+    drop(others);
+    let long = long.await.unwrap().locator;
+    assert!(long.index > short.index + 3, "its pieces come after {short}: {long}");
     queue.shutdown().await;
 }
 

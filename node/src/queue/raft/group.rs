@@ -41,6 +41,9 @@ const LEASE_MARGIN: Duration = Duration::from_millis(200);
 /// How long a snapshot is waited for. It is a view of the database, and copies nothing.
 const COVERED: Duration = Duration::from_secs(1);
 
+/// How long a purge is waited for.
+const GONE: Duration = Duration::from_millis(100);
+
 /// How long members wait for each other, in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
@@ -276,12 +279,12 @@ impl Group {
     }
 
     /// Removes entries from the front of the log: those that all members have, and those that take
-    /// more than `limit_bytes` of disk.
-    pub(crate) async fn bound_log(&self, limit_bytes: u64) {
+    /// more than `limit_bytes` of disk. Gives up to which one they will go, if any.
+    pub(crate) async fn bound_log(&self, limit_bytes: u64) -> Option<u64> {
         let raft = self.raft();
         // Much may have come since the last look.
         self.note_progress(&raft.metrics().borrow_watched());
-        let Some(upto) = self.parts.log.dispensable(limit_bytes) else { return };
+        let upto = self.parts.log.dispensable(limit_bytes)?;
         let trigger = raft.trigger();
         // Raft removes what a snapshot covers. A group that has stopped needs no bound, and what is
         // not covered in time goes the next time.
@@ -292,7 +295,19 @@ impl Group {
         let _ = snapshot.await;
         // Raft keeps what may be on its way to somebody, however long that takes.
         self.parts.log.give_up(upto);
-        let _ = trigger.purge_log(upto).await;
+        trigger.purge_log(upto).await.ok().map(|()| upto)
+    }
+
+    /// Waits until entries up to this one are gone with their bodies, but not for long.
+    pub(crate) async fn bounded(&self, upto: u64) {
+        let gone = async {
+            let is_purged = |index: Option<u64>| index >= Some(upto);
+            let wait = self.raft().wait(None);
+            wait.metrics(|m| is_purged(m.purged.map(|id| id.index())), "a purge").await.ok()?;
+            self.parts.applier.caught_up().await.ok()
+        };
+        // What is still there then is written to a file, and goes later.
+        let _ = tokio::time::timeout(GONE, gone).await;
     }
 
     /// Stops the group. It does not hand over leadership.

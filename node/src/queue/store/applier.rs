@@ -222,6 +222,11 @@ impl Applier {
         let _ = self.tx.send(Job::Sweep);
     }
 
+    /// Waits until all is done that was asked for before.
+    pub(crate) async fn caught_up(&self) -> Result<(), StoreError> {
+        self.apply(Vec::new()).await
+    }
+
     /// Takes a snapshot of all that is applied.
     pub(crate) async fn snapshot(&self, reader: &Reader) -> Result<SnapshotSource, StoreError> {
         self.written(u64::MAX).await?;

@@ -1,5 +1,6 @@
 //! The database: column families, and typed access to rows.
 
+mod cache;
 mod garbage;
 mod options;
 
@@ -10,8 +11,8 @@ use std::path::Path;
 use parking_lot::Mutex;
 use prost::Message;
 use rocksdb::{
-    Cache, ColumnFamily, ColumnFamilyDescriptor, DB, Direction, IteratorMode, ReadOptions,
-    WriteBatch, WriteOptions,
+    Cache, ColumnFamily, ColumnFamilyDescriptor, DB, Direction, FlushOptions, IteratorMode,
+    ReadOptions, WriteBatch, WriteOptions,
 };
 
 use self::options::{database_options, family_options};
@@ -99,6 +100,8 @@ pub(crate) struct Database {
     db: DB,
     /// For single rows: making options takes longer than many a look-up.
     reading: ReadOptions,
+    /// A buffer of bodies with so many bytes might be full before the logs are purged the next time.
+    turn_bytes: u64,
     /// Do compactions move bodies out of old files?
     collects: Mutex<bool>,
     /// Who wants to see a state at a certain entry.
@@ -123,6 +126,7 @@ impl Database {
         Ok(Self {
             db,
             reading,
+            turn_bytes: sizes.body_buffer_bytes as u64 / 8 * 5,
             collects: Mutex::new(false),
             captures: Captures::default(),
             recents: Recents::default(),
@@ -283,6 +287,19 @@ impl Database {
     /// again. Does nothing when that would not take long.
     pub(crate) fn settle(&self) -> Result<(), StoreError> {
         if self.unwritten_bytes() < SETTLED_BYTES { Ok(()) } else { self.write_buffers() }
+    }
+
+    /// Is it time for another buffer of bodies?
+    pub(crate) fn wants_turn(&self) -> Result<bool, StoreError> {
+        Ok(self.of_bodies("rocksdb.cur-size-active-mem-table")? >= self.turn_bytes)
+    }
+
+    /// Begins another buffer of bodies. What is needed of the last one is written in the background.
+    pub(crate) fn turn(&self) -> Result<(), StoreError> {
+        let mut options = FlushOptions::default();
+        options.set_wait(false);
+        let begun = self.db.flush_cf_opt(self.family(Family::Body), &options);
+        begun.map_err(StoreError::database("writing a buffer out"))
     }
 
     fn write_buffers(&self) -> Result<(), StoreError> {

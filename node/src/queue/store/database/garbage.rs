@@ -37,7 +37,7 @@ impl Database {
         Ok(())
     }
 
-    fn of_bodies(&self, property: &str) -> Result<u64, StoreError> {
+    pub(super) fn of_bodies(&self, property: &str) -> Result<u64, StoreError> {
         let value = self.db.property_int_value_cf(self.family(Family::Body), property);
         Ok(value.map_err(StoreError::database("asking for sizes"))?.unwrap_or(0))
     }

@@ -5,8 +5,8 @@ use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Optio
 use super::{Family, Sizes};
 use crate::queue::machine::Table;
 
-/// Write-ahead logs that are not needed any more and are kept to be written over.
-const WAL_FILES_KEPT: usize = 2;
+/// Write-ahead logs that a start after a crash has to read.
+const WAL_BYTES: u64 = 128 << 20;
 /// Table files of bodies, which hold little more than where the bytes are, before they are made one.
 const BODY_TABLES: i32 = 12;
 
@@ -18,15 +18,12 @@ pub(super) fn database_options() -> Options {
     options.set_bytes_per_sync(1 << 20);
     // Of a long write to the log, the disk has begun with all but the last megabyte when it is synced.
     options.set_wal_bytes_per_sync(512 << 10);
-    options.set_max_total_wal_size(1 << 30);
+    options.set_max_total_wal_size(WAL_BYTES);
     // RocksDB's own log: at most 32 MiB, and its statistics once an hour.
     options.set_keep_log_file_num(8);
     options.set_max_log_file_size(4 << 20);
     options.set_stats_dump_period_sec(3600);
     options.set_paranoid_checks(true);
-    // A write-ahead log that is written over an old one does not grow, so that the disk has half as
-    // much to do for a sync: there is no new length to be noted.
-    options.set_recycle_log_file_num(WAL_FILES_KEPT);
     // What was recovered after a crash must be a prefix of what was written: a later row is
     // never kept without an earlier one.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
@@ -34,7 +31,10 @@ pub(super) fn database_options() -> Options {
 }
 
 pub(super) fn family_options(family: Family, sizes: &Sizes, cache: &Cache) -> Options {
-    let mut options = Options::default();
+    let mut options = match family {
+        Family::Body | Family::Log => appended(),
+        Family::Meta | Family::Table(_) => Options::default(),
+    };
     options.set_compression_type(DBCompressionType::Lz4);
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
@@ -71,4 +71,11 @@ pub(super) fn family_options(family: Family, sizes: &Sizes, cache: &Cache) -> Op
     }
     options.set_block_based_table_factory(&blocks);
     options
+}
+
+/// For rows that each group adds behind its last one: the buffer remembers where that was, instead of
+/// searching for it. Keys begin with the four bytes of the group.
+fn appended() -> Options {
+    let hint = "memtable_insert_with_hint_prefix_extractor=fixed:4";
+    Options::default().get_options_from_string(hint).expect("RocksDB has this option")
 }
