@@ -327,7 +327,8 @@ async fn mail_goes_to_other_partitions_while_one_has_no_majority() {
     let left = world.ids();
     let is_known = |node: NodeId, group: &GroupFigures| {
         let answering = group.voters.iter().filter(|voter| left.contains(voter)).count();
-        answering * 2 > group.voters.len() || !group.is_led(node)
+        // A learner of the meta group goes on hearing a leader that has lost its voters.
+        answering * 2 > group.voters.len() || group.learners.contains(&node) || !group.is_led(node)
     };
     world
         .until("everybody knows which groups have no majority", || {
