@@ -205,6 +205,8 @@ pub struct Server {
     /// `max-bytes-in-flight` (Convoy's own): message bytes received and not committed yet, over
     /// all connections; beyond it `452` is answered.
     pub max_bytes_in_flight: u64,
+    /// `max-bytes-in-delivery` (Convoy's own): bytes of long messages that are in memory to be sent.
+    pub max_bytes_in_delivery: u64,
     /// `tls-broken-host-memory` (Convoy's own): how long a host whose handshake failed is not
     /// offered STARTTLS again under opportunistic TLS.
     pub tls_broken_host_memory: Duration,

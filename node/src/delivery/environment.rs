@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::agenda::Agenda;
 use super::board::Board;
+use super::bodies::Bodies;
 use super::broken::BrokenHosts;
 use super::claim::Claims;
 use super::eager::Eager;
@@ -86,6 +87,7 @@ pub(crate) struct Environment {
     pub(crate) agenda: Mutex<Agenda>,
     pub(crate) claims: Arc<Claims>,
     pub(crate) under_way: Arc<UnderWay>,
+    pub(crate) bodies: Bodies,
     pub(crate) limits: Limits,
     pub(crate) connectors: Connectors,
     /// To web servers, for `type http-delivery`.
@@ -123,6 +125,7 @@ impl Environment {
             agenda: Mutex::default(),
             claims: Arc::default(),
             under_way: Arc::default(),
+            bodies: Bodies::new(config.load().server.max_bytes_in_delivery),
             limits: Limits::new(&config.load(), shared),
             connectors: Connectors::default(),
             posting: Posting::new(Arc::clone(&resolver)),

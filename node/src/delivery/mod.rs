@@ -11,6 +11,7 @@
 mod agenda;
 mod assess;
 mod board;
+mod bodies;
 mod broken;
 mod by_hand;
 mod claim;

@@ -13,7 +13,7 @@ use super::cluster::warm_up::WarmUp;
 use super::cluster::{Change, Changed, Cluster, Configuration, Placement};
 use super::model::{
     Accepted, Due, FinalDot, GroupFigures, Moved, Oldest, Operation, OutboxPosition, OutboxRow,
-    Pressure, QueueFigures, Report, Stored, Submission, SubmitError, Switches, Wake,
+    Pressure, QueueFigures, Report, Stored, Submission, SubmitError, Switches, Wake, Whole,
 };
 use super::switch::{SwitchChange, Switched};
 use crate::clock::Timestamp;
@@ -91,8 +91,9 @@ pub trait Work: Send + Sync + 'static {
     /// Loads the bytes of a message; `None` when it is finished.
     fn body(&self, locator: Locator) -> BoxFuture<'_, Option<Bytes>>;
 
-    /// Loads a message with its bytes; `None` when it is finished.
-    fn whole(&self, locator: Locator) -> BoxFuture<'_, Option<(Stored, Bytes)>>;
+    /// Loads a message, with its bytes if they are in memory or no more than `max_bytes`; `None` when it
+    /// is finished.
+    fn whole(&self, locator: Locator, max_bytes: u64) -> BoxFuture<'_, Option<Whole>>;
 
     /// May this node still send for `group` in `term`: it leads, and the quorum lease has not run
     /// out? Asked before `MAIL FROM` and before the final dot.

@@ -171,6 +171,15 @@ pub struct Stored {
     pub waiting: Vec<Waiting>,
 }
 
+/// A message as loaded for an attempt.
+#[derive(Clone, Debug)]
+pub struct Whole {
+    /// Its envelope and open recipients.
+    pub stored: Stored,
+    /// Its bytes; none when they are more than were asked for.
+    pub body: Option<Bytes>,
+}
+
 /// What an attempt did to one message.
 #[derive(Clone, Debug)]
 pub struct Report {

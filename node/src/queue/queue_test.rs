@@ -17,7 +17,7 @@ use super::fixture::{self, options};
 use super::machine::{BodyPart, Table};
 use super::model::{
     Accepted, FullNodes, Oldest, Operation, OutboxPosition, Pressure, Submission, SubmitError,
-    Switches, Target, Wake,
+    Switches, Target, Wake, Whole,
 };
 use super::proposer::{Failure, When};
 use super::raft::Peers;
@@ -249,11 +249,12 @@ async fn a_long_body_travels_in_pieces() {
     let queue = open(&dir).await;
     let body: Bytes = (0..3_500_000u32).map(|i| (i % 251) as u8).collect();
     let at = submit(&queue, fixture::submission(1, &["a@x.example"], body.clone())).await;
-    let (stored, whole) = queue.whole(at).await.unwrap();
-    assert_eq!(whole.as_ptr(), body.as_ptr(), "it is sent from where it was received");
+    let Whole { stored, body: at_hand } = queue.whole(at, 0).await.unwrap();
+    assert_eq!(at_hand.unwrap().as_ptr(), body.as_ptr(), "it is sent from where it was received");
     assert_eq!(stored.envelope.size_bytes, body.len() as u64);
-    let (stored, whole) = queue.whole(at).await.unwrap();
-    assert_eq!(whole, body, "read from the store");
+    assert_eq!(queue.whole(at, 3_499_999).await.unwrap().body, None);
+    let Whole { stored, body: read } = queue.whole(at, 3_500_000).await.unwrap();
+    assert_eq!(read.unwrap(), body, "read from the store");
     assert_eq!(stored.envelope.size_bytes, body.len() as u64);
     let results = vec![fixture::result(0, Class::Delivered)];
     queue.report(term(&queue), &fixture::report(at, results)).await.unwrap();

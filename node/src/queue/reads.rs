@@ -6,7 +6,7 @@ use prost::Message;
 
 use super::codec;
 use super::machine::{MachineError, Row, Table, View};
-use super::model::{Due, Oldest, OutboxPosition, OutboxRow, Stored, Waiting};
+use super::model::{Due, Oldest, OutboxPosition, OutboxRow, Stored, Waiting, Whole};
 use super::rows;
 use super::store::database::{Database, Family};
 use super::store::keys;
@@ -130,13 +130,16 @@ impl<'a> State<'a> {
         Ok(waiting)
     }
 
-    /// A message with its open recipients and its bytes.
-    pub(super) fn whole(&self, at: Locator) -> Result<Option<(Stored, Bytes)>> {
+    /// A message with its open recipients, and its bytes unless they are more than `max_bytes`.
+    pub(super) fn whole(&self, at: Locator, max_bytes: u64) -> Result<Option<Whole>> {
         let Some(row) = self.view.get(Table::Message, &rows::message(at))? else {
             return Ok(None);
         };
         let stored = self.stored(at, &row)?;
-        Ok(self.body_of(at, &row)?.map(|body| (stored, body)))
+        if stored.envelope.size_bytes > max_bytes {
+            return Ok(Some(Whole { stored, body: None }));
+        }
+        Ok(self.body_of(at, &row)?.map(|body| Whole { stored, body: Some(body) }))
     }
 
     /// The bytes of a message.

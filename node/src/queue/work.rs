@@ -12,7 +12,9 @@ use super::command::Draft;
 use super::door::{Outbox, Propose, ReportError, Work};
 use super::local::Queue;
 use super::machine::MachineError;
-use super::model::{Due, OutboxPosition, OutboxRow, Report, Stored, Submission, Switches, Wake};
+use super::model::{
+    Due, OutboxPosition, OutboxRow, Report, Stored, Submission, Switches, Wake, Whole,
+};
 use super::proposer::{Failure, When};
 use super::raft::group::ProposeError;
 use super::reads::State;
@@ -114,15 +116,17 @@ impl Work for Queue {
         Box::pin(self.read(locator.group, move |state| state.body(locator)))
     }
 
-    fn whole(&self, locator: Locator) -> BoxFuture<'_, Option<(Stored, Bytes)>> {
+    fn whole(&self, locator: Locator, max_bytes: u64) -> BoxFuture<'_, Option<Whole>> {
         match self.fresh.take(locator) {
-            Some(Ok(whole)) => return Box::pin(std::future::ready(Some(whole))),
+            Some(Ok((stored, body))) => {
+                return Box::pin(std::future::ready(Some(Whole { stored, body: Some(body) })));
+            }
             Some(Err(error)) => {
                 return Box::pin(std::future::ready(self.read_failed(&error.into())));
             }
             None => {}
         }
-        Box::pin(self.read(locator.group, move |state| state.whole(locator)))
+        Box::pin(self.read(locator.group, move |state| state.whole(locator, max_bytes)))
     }
 
     fn may_send(&self, group: GroupId, term: u64) -> bool {

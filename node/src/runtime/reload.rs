@@ -131,6 +131,7 @@ fn restart_needed(old: &Config, new: &Config) -> Vec<proto::Diagnostic> {
         ("name-server", old.name_servers != new.name_servers),
         ("edns-udp-length", old.edns_udp_bytes != new.edns_udp_bytes),
         ("dnssec-trust-anchors", old.dnssec_trust_anchors != new.dnssec_trust_anchors),
+        ("max-bytes-in-delivery", old.max_bytes_in_delivery != new.max_bytes_in_delivery),
         ("queue-partitions", old.partitions != new.partitions),
     ]
     .into_iter()

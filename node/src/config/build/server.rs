@@ -89,6 +89,7 @@ pub(super) fn server(
         health_listener: endpoints(global, "health-listener", HEALTH_PORT).pop(),
         partitions: top.limit("queue-partitions").unwrap_or(8),
         max_bytes_in_flight: top.size_bytes("max-bytes-in-flight").unwrap_or(u64::MAX),
+        max_bytes_in_delivery: top.size_bytes("max-bytes-in-delivery").unwrap_or(u64::MAX),
         tls_broken_host_memory: top.time("tls-broken-host-memory"),
         https_ca_file: top.path("https-ca-file"),
         mta_sts_port: top.limit("mta-sts-port").and_then(|n| n.try_into().ok()).unwrap_or(443),

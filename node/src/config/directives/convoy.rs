@@ -75,6 +75,20 @@ pub(super) const TABLE: &[Directive] = &[
               is in use, large messages are read eight at a time, so that they do not fill the \
               rest before any is complete; the others wait, for 30 seconds at most.",
         ),
+    Directive::new("max-bytes-in-delivery", GLOBAL, SIZE)
+        .overridable()
+        .at_restart()
+        .default("256M")
+        .since("convoy 0.1")
+        .example("max-bytes-in-delivery 1G")
+        .doc(
+            "How many bytes of messages of more than 128k a node may have in memory to send them, \
+              over all connections. A message that goes over several connections counts once. One \
+              domain gets half of it at most, so that a slow receiver does not hold up the others; \
+              a message that is larger than that goes by itself. Connections wait for room in \
+              turn, and end after 30 seconds, which show queues tells and which counts as no \
+              attempt. Smaller messages need no room.",
+        ),
     Directive::new("dnssec-trust-anchors", GLOBAL, FILE)
         .overridable()
         .at_restart()

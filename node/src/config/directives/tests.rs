@@ -197,6 +197,7 @@ fn only_what_needs_a_restart_says_so() {
         "edns-udp-length",
         "dnssec-trust-anchors",
         "queue-partitions",
+        "max-bytes-in-delivery",
         "run-as-root",
     ];
     assert_eq!(

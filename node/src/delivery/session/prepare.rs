@@ -1,6 +1,7 @@
 //! From a batch to a message that may begin: loaded, signed, and counted as under way.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -9,6 +10,8 @@ use super::transfer::{After, Transferred, is_disabled};
 use super::{Spec, aside, elsewhere, rollup, sender};
 use crate::clock::Timestamp;
 use crate::config::{Config, DomainSettings};
+use crate::delivery::board::EventKind;
+use crate::delivery::bodies::SHORT_BYTES;
 use crate::delivery::feed::Batch;
 use crate::delivery::limits::Stage;
 use crate::delivery::message::BatchEnd;
@@ -16,11 +19,17 @@ use crate::delivery::outgoing::{self, Section};
 use crate::delivery::signing::{Letter, Signatures};
 use crate::delivery::trace::{About, Dialogue};
 use crate::delivery::under_way::Transaction as UnderWay;
+use crate::id::Locator;
 use crate::message::RequireTls;
-use crate::queue::model::{Stored, Waiting};
+use crate::queue::model::{Stored, Waiting, Whole};
 use crate::queue::pattern::Held;
 use crate::smtp::client::{Rcpt, Transaction};
 use crate::tls::policy::Situation;
+
+/// How long a session waits for room for a long message. Its server waits meanwhile, too.
+const ROOM_PATIENCE: Duration = Duration::from_secs(30);
+/// The end of a batch whose message is finished.
+const GONE: BatchEnd = BatchEnd::Reported { later: None };
 
 /// A batch with what it is about.
 pub(super) struct Loaded {
@@ -39,6 +48,10 @@ pub(super) struct Loaded {
 }
 
 impl Loaded {
+    const fn is_long(&self) -> bool {
+        self.stored.envelope.size_bytes > SHORT_BYTES
+    }
+
     /// The message as it is sent, without signatures, in two pieces. The first one is whole lines, and
     /// mostly empty.
     pub(super) fn pieces(&self) -> (Bytes, Bytes) {
@@ -49,11 +62,58 @@ impl Loaded {
     }
 }
 
-/// Loads what of a batch is still to be done; or says why there is nothing to do.
+/// Loads what of a batch is still to be done; or says why there is nothing to do. It is not tried
+/// when no room for a long message comes in time.
 pub(super) async fn load(spec: &Spec, batch: &Batch) -> Result<Loaded, BatchEnd> {
-    let gone = BatchEnd::Reported { later: None };
     let locator = batch.claim.locator;
-    let (mut stored, body) = spec.env.work.whole(locator).await.ok_or(gone)?;
+    let (stored, body) = match at_once(spec, locator).await? {
+        Whole { stored, body: Some(body) } => (stored, body),
+        Whole { stored, body: None } => {
+            Box::pin(in_turn(spec, locator, stored.envelope.size_bytes)).await?
+        }
+    };
+    select(spec, batch, stored, body)
+}
+
+/// The same for a session that has another message: it must not wait for room.
+pub(super) async fn load_ahead(spec: &Spec, batch: &Batch) -> Result<Loaded, BatchEnd> {
+    let Whole { stored, body } = at_once(spec, batch.claim.locator).await?;
+    select(spec, batch, stored, body.ok_or(BatchEnd::NotTried)?)
+}
+
+/// A message, with its bytes if they are few, or in memory and have room there.
+async fn at_once(spec: &Spec, locator: Locator) -> Result<Whole, BatchEnd> {
+    let mut whole = spec.env.work.whole(locator, SHORT_BYTES).await.ok_or(GONE)?;
+    if whole.stored.envelope.size_bytes > SHORT_BYTES {
+        whole.body = spec.env.bodies.at_once(locator, &spec.queue.domain, whole.body);
+    }
+    Ok(whole)
+}
+
+/// A long message, when there is room for it.
+async fn in_turn(
+    spec: &Spec,
+    locator: Locator,
+    size_bytes: u64,
+) -> Result<(Stored, Bytes), BatchEnd> {
+    let read = async || spec.env.work.body(locator).await;
+    let body = tokio::select! {
+        biased;
+        body = spec.env.bodies.in_turn(locator, &spec.queue.domain, size_bytes, read) => body,
+        () = spec.env.stopped() => return Err(BatchEnd::NotTried),
+        () = spec.permit.recalled() => return Err(BatchEnd::NotTried),
+        () = tokio::time::sleep(ROOM_PATIENCE) => {
+            let text = "large messages wait for each other: max-bytes-in-delivery is in use";
+            spec.env.board.event(&spec.queue, EventKind::Queue, Timestamp::now(), text);
+            return Err(BatchEnd::NotTried);
+        }
+    };
+    // An operator may have deleted or held recipients meanwhile.
+    spec.env.work.load(locator).await.zip(body).ok_or(GONE)
+}
+
+/// Those of a message's recipients that this batch is to try now.
+fn select(spec: &Spec, batch: &Batch, mut stored: Stored, body: Bytes) -> Result<Loaded, BatchEnd> {
     let paused = stored
         .envelope
         .job
@@ -149,6 +209,10 @@ async fn sign(spec: &Spec, loaded: &Loaded) -> Signatures {
     spec.env.signer.sign(&letter).await
 }
 
+fn must_leave(spec: &Spec, link: &Link) -> bool {
+    spec.permit.stage() > Stage::Stay || spec.is_restrained() || is_disabled(spec, link)
+}
+
 /// Makes a message ready to begin over this session, or over one that is fit for it.
 pub(super) async fn prepare(
     spec: &Spec,
@@ -156,10 +220,16 @@ pub(super) async fn prepare(
     mut batch: Batch,
 ) -> Result<Prepared, Transferred> {
     let ready = |result| Transferred { result, after: After::Ready };
-    if spec.permit.stage() > Stage::Stay || spec.is_restrained() || is_disabled(spec, link) {
-        return Err(Transferred { result: BatchEnd::NotTried, after: After::Quit });
+    let leave = Transferred { result: BatchEnd::NotTried, after: After::Quit };
+    if must_leave(spec, link) {
+        return Err(leave);
     }
-    let mut loaded = load(spec, &batch).await.map_err(ready)?;
+    let mut loaded = match load(spec, &batch).await {
+        Err(BatchEnd::NotTried) => return Err(leave),
+        // It may have waited for room.
+        Ok(loaded) if loaded.is_long() && must_leave(spec, link) => return Err(leave),
+        loaded => loaded.map_err(ready)?,
+    };
     if let Some(end) = aside::put_off(spec, &batch, &loaded).await {
         return Err(ready(end));
     }

@@ -4,7 +4,7 @@
 //! transactions per connection are in doubt after a crash, and may be repeated.
 
 use std::collections::VecDeque;
-use std::future::{Future as _, poll_fn};
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -72,6 +72,18 @@ impl<'a> Recordings<'a> {
         poll_fn(|cx| {
             self.poll_all(cx);
             Poll::Pending
+        })
+        .await
+    }
+
+    /// Goes on with all of them while `work` waits.
+    pub(super) async fn beside<T>(&mut self, mut work: Pin<&mut impl Future<Output = T>>) -> T {
+        poll_fn(|cx| {
+            let polled = work.as_mut().poll(cx);
+            if polled.is_pending() {
+                self.poll_all(cx);
+            }
+            polled
         })
         .await
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::doubt::Doubt;
 use super::open::Link;
-use super::prepare::{Loaded, Prepared, load, prepare, take_up, transaction};
+use super::prepare::{Loaded, Prepared, load_ahead, prepare, take_up, transaction};
 use super::recording::{self, Recordings};
 use super::settle::settle;
 use super::supply::{Given, Supply};
@@ -113,10 +113,13 @@ pub(super) async fn transfer<'a>(
 ) -> Transferred {
     let prepared = match given {
         Given::Prepared(prepared) => *prepared,
-        Given::Batch(batch) => match prepare(spec, link, batch).await {
-            Ok(prepared) => prepared,
-            Err(end) => return end,
-        },
+        Given::Batch(batch) => {
+            // Earlier messages may hold the room that this one waits for.
+            match recordings.beside(pin!(prepare(spec, link, batch))).await {
+                Ok(prepared) => prepared,
+                Err(end) => return end,
+            }
+        }
     };
     if !prepared.has_begun {
         link.driver.client.send(monotonic(), transaction(&prepared.loaded));
@@ -132,7 +135,7 @@ async fn look_ahead(spec: &Spec, link: &mut Link, supply: &mut Supply<'_>) {
         return;
     }
     let Some(batch) = supply.waiting() else { return };
-    let loaded = load(spec, &batch).await;
+    let loaded = load_ahead(spec, &batch).await;
     let is_fit = |loaded: &Loaded| {
         let envelope = &loaded.stored.envelope;
         link.protection.carries(envelope.require_tls).is_ok()
