@@ -17,15 +17,16 @@ use super::room::endangering;
 use super::standing::Space;
 use super::store::StoreError;
 use super::store::database::Database;
-use crate::clock::Timestamp;
+use crate::clock::{Timestamp, monotonic};
 use crate::id::GroupId;
 
 /// Between looks at the store.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Between commands that let tokens expire.
 const EXPIRE_EVERY: Duration = Duration::from_secs(60);
-/// Between two of them for the same partition: new messages wait while one is applied.
-const EXPIRE_PAUSE: Duration = Duration::from_millis(100);
+/// Tokens for one of them, roughly: new messages of the partition wait while it is applied, a
+/// millisecond for each hundred.
+const EXPIRE_STEP: usize = 500;
 /// Between looks at the length of the logs, unless they grow fast.
 const BOUND_EVERY: Duration = Duration::from_secs(1);
 /// On a full disk much more is done, so that it is done less often.
@@ -139,16 +140,27 @@ pub(super) fn expire(queue: Weak<Queue>) -> JoinHandle<()> {
     })
 }
 
-/// Lets a partition forget all that is older than `before`. One command forgets some thousands, and
-/// on a busy day more than that come in a minute.
+/// Lets a partition forget all that is older than `before`, step by step.
 pub(super) async fn forget(queue: &Queue, group: GroupId, before: Timestamp) {
     loop {
+        let times = queue.read(group, move |state| state.token_times(before, EXPIRE_STEP)).await;
+        let began = monotonic();
         // Whoever leads when it fails proposes the next one.
-        let told = queue.propose(group, Draft::expire(before), When::Applied).await;
+        let told = queue.propose(group, Draft::expire(step(&times, before)), When::Applied).await;
         if !matches!(told, Ok(Told { answer: Some(Answer::Changed(1..)), .. })) {
             return;
         }
-        tokio::time::sleep(EXPIRE_PAUSE).await;
+        // Half of the time is left to new messages.
+        tokio::time::sleep(monotonic() - began).await;
+    }
+}
+
+/// Up to when the next command forgets, by the `times` of the oldest tokens. Where small steps have not kept
+/// up, it forgets as many as a command may.
+fn step(times: &[Timestamp], before: Timestamp) -> Timestamp {
+    match times.get(EXPIRE_STEP - 1) {
+        Some(last) if times[0] + 3 * EXPIRE_EVERY > before => Timestamp(last.0 + 1),
+        Some(_) | None => before,
     }
 }
 
@@ -166,4 +178,18 @@ pub(super) fn bound_logs(queue: Weak<Queue>, grown: Arc<Notify>) -> JoinHandle<(
             }
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_go_in_small_steps_unless_they_are_few_or_long_overdue() {
+        let times: Vec<_> = (1000..).map(Timestamp).take(EXPIRE_STEP).collect();
+        let (soon, late) = (times[0] + EXPIRE_EVERY, times[0] + 10 * EXPIRE_EVERY);
+        assert_eq!(step(&times, soon), Timestamp(1000 + EXPIRE_STEP as u64));
+        assert_eq!([step(&times[1..], soon), step(&[], soon)], [soon; 2]);
+        assert_eq!(step(&times, late), late);
+    }
 }

@@ -92,6 +92,13 @@ impl<'a> State<'a> {
         Ok((None, since != 0 && id.time().0 >= since))
     }
 
+    /// When the oldest tokens were made, of those that are older than `before`.
+    pub(super) fn token_times(&self, before: Timestamp, limit: usize) -> Result<Vec<Timestamp>> {
+        let (from, to) = rows::tokens_before(before.0);
+        let time = |row: &Row| rows::read_token_time(&row.key).ok_or_else(|| broken("a token"));
+        self.view.scan(Table::Token, &from, &to, limit)?.iter().map(time).collect()
+    }
+
     /// A message with its open recipients.
     pub(super) fn message(&self, at: Locator) -> Result<Option<Stored>> {
         match self.view.get(Table::Message, &rows::message(at))? {

@@ -183,6 +183,11 @@ pub(crate) fn tokens_before(before: u64) -> (Vec<u8>, Vec<u8>) {
     (token_at(0, &[]), token_at(before, &[]))
 }
 
+/// The time in the key of a token by its age.
+pub(crate) fn read_token_time(key: &[u8]) -> Option<Timestamp> {
+    Some(Timestamp(u64::from_be_bytes(key.get(1..9)?.try_into().ok()?)))
+}
+
 /// The message id in the key of a token by its age.
 pub(crate) fn read_token_at(key: &[u8]) -> Option<&[u8]> {
     key.get(9..)
