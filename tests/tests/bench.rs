@@ -47,5 +47,6 @@ fn mail_that_is_put_off_comes_out_within_the_run() -> Result<()> {
 fn a_backlog_comes_out_once_after_a_restart() -> Result<()> {
     let figures = figures("--only backlog --messages 100")?;
     ensure!(figures["queued"]["median"] == 1000.0, "{figures}");
+    ensure!(figures["last_tenth_percent"]["median"].as_f64() > Some(0.0), "{figures}");
     Ok(())
 }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::figures::{Curve, Figure, Sample};
 use super::flow::{MIB, Workload};
-use super::source::{Amount, Load, connect, send};
+use super::source::{Amount, Load, Sent, connect, send};
 use super::stage::Stage;
 use super::systems::End;
 use super::tally::Tally;
@@ -34,9 +34,8 @@ pub async fn backlog(stage: &mut Stage<'_>, workload: &Workload) -> Result<Sampl
     stage.target.set_closed(true);
     let watch = Watch::start(stage);
     let empty = stage.tally.taken();
-    let first = fill(stage, &load, 1).await?;
-    fill(stage, &load, 8).await?;
-    let last = fill(stage, &load, 1).await?;
+    fill(stage, &load, 90).await?;
+    let mut sample = last_tenth(stage, workload).await?;
     let [full, mut filling] = watch.end().await;
 
     let began = stage.running.restart(End::Killed).await?;
@@ -58,14 +57,11 @@ pub async fn backlog(stage: &mut Stage<'_>, workload: &Workload) -> Result<Sampl
     let rate = f64::from(stage.tally.taken() - before) / at.elapsed().as_secs_f64();
     let [drain, mut draining] = watch.end().await;
 
-    let mut sample = Sample::default();
     sample.figures.extend([
         (Figure::Queued, f64::from(stage.tally.taken() - empty)),
         (Figure::IdleMemory, idle),
         (Figure::BacklogMemory, most(&full)),
         (Figure::DrainMemory, most(&drain)),
-        (Figure::Growth, 100.0 * first.time.div_duration_f64(last.time)),
-        (Figure::GrowthCpu, 100.0 * last.cpu.div_duration_f64(first.cpu)),
         (Figure::Recovered, recovered),
         (Figure::Ready, ready),
         (Figure::Sending, sending),
@@ -77,23 +73,43 @@ pub async fn backlog(stage: &mut Stage<'_>, workload: &Workload) -> Result<Sampl
     Ok(sample)
 }
 
-/// What it took to accept a message.
-struct Took {
-    time: Duration,
-    cpu: Duration,
+/// Sends the last tenth, and by turns with it a first tenth to a second server: the real first one is
+/// minutes ago, and the machine may have been another then.
+async fn last_tenth(full: &Stage<'_>, workload: &Workload) -> Result<Sample> {
+    let play = async |empty: &mut Stage<'_>| {
+        let stages = [&*empty, full];
+        let loads = [empty.load(workload)?, full.load(workload)?];
+        empty.warm_up(&loads[0]).await?;
+        empty.target.set_closed(true);
+        // Over all turns: what a server does while the other one has mail counts, too.
+        let before = stages.map(|stage| Usage::of(&stage.running.processes));
+        let (mut times, mut messages) = ([Duration::ZERO; 2], [0.0; 2]);
+        for at in [0, 1, 1, 0].into_iter().cycle().take(20) {
+            let sent = fill(stages[at], &loads[at], 1).await?;
+            times[at] += sent.began.elapsed();
+            messages[at] += f64::from(sent.messages);
+        }
+        let rate = [0, 1].map(|at| messages[at] / times[at].as_secs_f64());
+        let cpu = [0, 1].map(|at| {
+            let used = Usage::of(&stages[at].running.processes).since(before[at]);
+            used.cpu.as_secs_f64() / messages[at]
+        });
+        empty.target.set_closed(false);
+        empty.tally.settle().await?;
+        let percent = |[first, last]: [f64; 2]| 100.0 * last / first;
+        let figures = [(Figure::Growth, percent(rate)), (Figure::GrowthCpu, percent(cpu))].into();
+        Ok(Sample { figures, ..Sample::default() })
+    };
+    full.beside(workload.target.clone(), play).await
 }
 
-/// Sends so many tenths of a load.
-async fn fill(stage: &Stage<'_>, load: &Load, tenths: u32) -> Result<Took> {
+/// Sends so many percent of a load.
+async fn fill(stage: &Stage<'_>, load: &Load, percent: u32) -> Result<Sent> {
     let amount = match load.amount {
-        Amount::Messages(count) => Amount::Messages(count.div_ceil(10) * tenths),
-        Amount::Time(time) => Amount::Time(time / 10 * tenths),
+        Amount::Messages(count) => Amount::Messages(count.div_ceil(100) * percent),
+        Amount::Time(time) => Amount::Time(time / 100 * percent),
     };
-    let before = Usage::of(&stage.running.processes);
-    let sent = send(Load { amount, ..load.clone() }, &stage.tally).await?;
-    let (time, messages) = (sent.began.elapsed(), sent.messages.max(1));
-    let cpu = Usage::of(&stage.running.processes).since(before).cpu;
-    Ok(Took { time: time / messages, cpu: cpu / messages })
+    send(Load { amount, ..load.clone() }, &stage.tally).await
 }
 
 type Points = Vec<(f64, f64)>;

@@ -9,6 +9,8 @@ pub enum Figure {
     Rate,
     /// Messages a second, from the first byte in until all are accepted.
     AcceptRate,
+    /// Messages a second if each node had such a machine to itself; not measured, but worked out.
+    RateApart,
     /// Connections a second that make a handshake and end.
     Handshakes,
     /// Until the `250`, half of the messages.
@@ -23,6 +25,10 @@ pub enum Figure {
     Cpu,
     /// Processor time of source and target for a message.
     BenchCpu,
+    /// Percent of the time in which the processors had nothing to do.
+    Idle,
+    /// Percent of the time that the host of a virtual machine gave them to others.
+    Stolen,
     /// Bytes written to disk for each byte of mail.
     Written,
     /// Memory when the last message was accepted.
@@ -129,6 +135,7 @@ impl Figure {
     pub const ALL: &[Self] = &[
         Self::Rate,
         Self::AcceptRate,
+        Self::RateApart,
         Self::Handshakes,
         Self::AcceptMedian,
         Self::AcceptMost,
@@ -136,6 +143,8 @@ impl Figure {
         Self::DeliverMost,
         Self::Cpu,
         Self::BenchCpu,
+        Self::Idle,
+        Self::Stolen,
         Self::Written,
         Self::Memory,
         Self::PeakMemory,
@@ -163,6 +172,7 @@ impl Figure {
         match self {
             Self::Rate => ("messages_per_second", "messages/s", 0),
             Self::AcceptRate => ("accepted_per_second", "accepted/s", 0),
+            Self::RateApart => ("expected_apart_per_second", "expected apart", 0),
             Self::Handshakes => ("handshakes_per_second", "handshakes/s", 0),
             Self::AcceptMedian => ("accept_ms_p50", "250 p50 ms", 1),
             Self::AcceptMost => ("accept_ms_p99", "p99", 1),
@@ -170,6 +180,8 @@ impl Figure {
             Self::DeliverMost => ("deliver_ms_p99", "p99", 1),
             Self::Cpu => ("cpu_us_per_message", "CPU us/message", 0),
             Self::BenchCpu => ("bench_cpu_us_per_message", "of bench", 0),
+            Self::Idle => ("idle_percent", "idle %", 0),
+            Self::Stolen => ("stolen_percent", "stolen %", 0),
             Self::Written => ("written_per_byte", "written/byte", 2),
             Self::Memory => ("memory_mib", "MiB", 0),
             Self::PeakMemory => ("peak_mib", "peak MiB", 0),

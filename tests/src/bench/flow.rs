@@ -11,7 +11,7 @@ use super::statistics::quantile;
 use super::systems::Running;
 use super::tally::Tally;
 use super::target::Behaviour;
-use super::usage::{Usage, memory, peak_memory};
+use super::usage::{Processors, Usage, memory, peak_memory};
 
 /// The mail of a run.
 #[derive(Clone, Debug, PartialEq)]
@@ -72,6 +72,25 @@ pub async fn domains(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
     Ok(sample)
 }
 
+/// The same with so many sessions for each node, so that entries are as full in a large cluster as in a
+/// small one; and what follows from it for nodes on machines of their own.
+///
+/// # Errors
+///
+/// As [`flow`].
+pub async fn nodes(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
+    let nodes = u32::from(stage.system.nodes().unwrap_or(1));
+    let workload = Workload { sessions: workload.sessions * nodes, ..workload.clone() };
+    let mut sample = flow(stage, &workload).await?;
+    let found = [Figure::Rate, Figure::Cpu, Figure::BenchCpu].map(|f| sample.figures.get(&f));
+    if let [Some(rate), Some(cpu), Some(bench)] = found {
+        // Each node has all processors to itself, and keeps them as busy as they were here.
+        let apart = f64::from(nodes) * rate * (cpu + bench) / cpu;
+        sample.figures.insert(Figure::RateApart, apart);
+    }
+    Ok(sample)
+}
+
 /// Sends more at once than a server may hold in memory, from its first message on.
 ///
 /// # Errors
@@ -104,6 +123,7 @@ pub async fn measure(stage: &Stage<'_>, load: Load) -> Result<Sample> {
 struct Costs {
     system: Usage,
     bench: Usage,
+    processors: Processors,
 }
 
 impl Costs {
@@ -111,12 +131,15 @@ impl Costs {
         let system = Usage::of(&running.processes);
         // The system's processes are children of this one.
         let bench = Usage::of(&[std::process::id()]).since(system);
-        Self { system, bench }
+        Self { system, bench, processors: Processors::now() }
     }
 
     fn since(&self, earlier: &Self) -> Self {
-        let Self { system, bench } = earlier;
-        Self { system: self.system.since(*system), bench: self.bench.since(*bench) }
+        Self {
+            system: self.system.since(earlier.system),
+            bench: self.bench.since(earlier.bench),
+            processors: self.processors.since(earlier.processors),
+        }
     }
 }
 
@@ -132,6 +155,8 @@ fn sample(sent: &Sent, tally: &Tally, costs: &Costs, memory: u64) -> Sample {
         (Figure::AcceptMedian, ms(&times.accept, 0.5)),
         (Figure::AcceptMost, ms(&times.accept, 0.99)),
         (Figure::BenchCpu, each(costs.bench.cpu)),
+        (Figure::Idle, costs.processors.idle_percent()),
+        (Figure::Stolen, costs.processors.stolen_percent()),
     ]);
     if sent.put_off > 0 {
         sample.figures.insert(Figure::PutOff, f64::from(sent.put_off));

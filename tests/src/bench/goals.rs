@@ -77,6 +77,8 @@ const GOALS: &[(&str, &[Row])] = &[
     ),
     ("backlog", BACKLOG),
     ("backlog-single", BACKLOG),
+    // `max-bytes-in-delivery`, and as much again.
+    ("backlog-5m", &[("draining, MiB", Convoy, Itself(Figure::DrainMemory), Most(512.0))]),
 ];
 
 const BACKLOG: &[Row] = &[

@@ -43,6 +43,8 @@ pub struct Report {
 const PEER: System = System::Postfix;
 /// What the machine could do at most.
 const LIMIT: System = System::Straight;
+/// From so much time on that the host of a virtual machine keeps, the report says so.
+const STOLEN_PERCENT: f64 = 5.0;
 
 impl Report {
     /// Notes what is not installed.
@@ -100,7 +102,14 @@ impl Report {
     #[must_use]
     pub fn machine(&self) -> String {
         let slowed = self.sync_delay.map(|delay| format!(", each sync held up for {delay:?}"));
-        format!("{} processors{}", self.cores, slowed.unwrap_or_default())
+        let samples = self.runs.iter().filter_map(|run| run.result.as_ref().ok());
+        let stolen = samples.filter_map(|sample| sample.figures.get(&Figure::Stolen).copied());
+        let stolen = stolen.fold(0.0, f64::max);
+        let shared = (stolen >= STOLEN_PERCENT).then(|| {
+            format!("; others had up to {stolen:.0} % of their time, which spoils ratios, too")
+        });
+        let (slowed, shared) = (slowed.unwrap_or_default(), shared.unwrap_or_default());
+        format!("{} processors{slowed}{shared}", self.cores)
     }
 
     /// The tables.
@@ -294,6 +303,17 @@ mod tests {
         let table = report.table();
         assert!(table.contains("7.5 (5.0-10.0)"), "{table}");
         assert!(table.contains("postfix, round 3: lost 1"), "{table}");
+    }
+
+    #[test]
+    fn a_machine_that_others_use_much_is_named() {
+        for (stolen, is_named) in [(1.0, false), (12.0, true)] {
+            let figures = [(Figure::Stolen, stolen)].into();
+            let result = Ok(Sample { figures, ..Sample::default() });
+            let runs = vec![Run { result, ..run(System::Convoy, 1, 0.0) }];
+            let report = Report { runs, ..Report::default() };
+            assert_eq!(report.machine().contains("others had up to"), is_named, "{stolen}");
+        }
     }
 
     #[test]

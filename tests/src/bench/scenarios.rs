@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use super::backlog::backlog;
 use super::figures::{Figure, Sample};
-use super::flow::{Workload, crowd, domains, flow};
+use super::flow::{Workload, crowd, domains, flow, nodes};
 use super::handshakes::{connections, handshakes};
 use super::latency::latency;
 use super::source::Amount;
@@ -41,6 +41,8 @@ pub enum Play {
     Flow,
     /// The same, by turns with mail for one domain.
     Domains,
+    /// The same, with sessions for each node.
+    Nodes,
     /// More at once than may be in memory.
     Crowd,
     /// Half as much as goes through.
@@ -60,7 +62,7 @@ impl Play {
         match self {
             Self::Flow | Self::Domains | Self::Connections => Some(Figure::Rate),
             Self::Handshakes => Some(Figure::Handshakes),
-            Self::Crowd | Self::Latency | Self::Backlog => None,
+            Self::Nodes | Self::Crowd | Self::Latency | Self::Backlog => None,
         }
     }
 
@@ -73,6 +75,7 @@ impl Play {
         let play = async |stage: &mut Stage<'_>| match self {
             Self::Flow => flow(stage, workload).await,
             Self::Domains => domains(stage, workload).await,
+            Self::Nodes => nodes(stage, workload).await,
             Self::Crowd => crowd(stage, workload).await,
             Self::Latency => latency(stage, workload).await,
             Self::Handshakes => handshakes(stage, workload).await,
@@ -142,13 +145,22 @@ pub fn scenarios() -> Vec<Scenario> {
 
 fn of_mail() -> Vec<Scenario> {
     let sized = |size| Workload { sizes: vec![size], ..usual() };
-    let longer = Workload { amount: seconds(5), ..usual() };
+    let longer = || Workload { amount: seconds(5), ..usual() };
     vec![
         Scenario {
             systems: ALL,
             rounds: 3,
             quick: Some(seconds(3)),
-            ..Scenario::new("flow", "4 KiB, 20 sessions, one domain", longer)
+            ..Scenario::new("flow", "4 KiB, 20 sessions, one domain", longer())
+        },
+        Scenario {
+            play: Play::Nodes,
+            systems: &[System::Convoy, System::Convoy3, System::Convoy5, System::Convoy9],
+            ..Scenario::new(
+                "nodes",
+                "clusters on this machine, 20 sessions for each node",
+                longer(),
+            )
         },
         Scenario::new("size-20k", "messages of 20 KiB", sized(20 * KIB)),
         Scenario::new("size-100k", "messages of 100 KiB", sized(100 * KIB)),
@@ -242,8 +254,14 @@ fn of_backlogs() -> Vec<Scenario> {
         }
     };
     let about = "recipients that wait, ten to a message, a restart, and their delivery";
+    let mut long =
+        one("backlog-5m", "400 messages of 5 MiB for 200 slow domains", 1, 5 * KIB * KIB);
+    long.workload.amount = Amount::Messages(400);
+    long.workload.domains = 200;
+    long.workload.target.manner.delay = Duration::from_secs(1)..=Duration::from_secs(1);
     vec![
         Scenario { quick: Some(Amount::Messages(10_000)), ..one("backlog", about, 10, 4 * KIB) },
         one("backlog-single", "the same with a message of 1 KiB for each recipient", 1, KIB),
+        long,
     ]
 }

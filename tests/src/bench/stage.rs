@@ -38,9 +38,11 @@ pub struct Bench {
 pub struct Stage<'a> {
     /// What all runs share.
     pub bench: &'a Bench,
-    /// Where the system has its files.
+    /// What is measured.
+    pub system: System,
+    /// Where it has its files.
     pub directory: PathBuf,
-    /// The system.
+    /// Its processes and listeners.
     pub running: Running,
     /// Where its mail goes.
     pub target: Target,
@@ -88,9 +90,19 @@ impl Bench {
         behaviour: Behaviour,
         play: impl AsyncFnOnce(&mut Stage<'_>) -> Result<Sample>,
     ) -> Result<Sample> {
+        self.run_in("system", system, behaviour, play).await
+    }
+
+    async fn run_in(
+        &self,
+        directory: &str,
+        system: System,
+        behaviour: Behaviour,
+        play: impl AsyncFnOnce(&mut Stage<'_>) -> Result<Sample>,
+    ) -> Result<Sample> {
         let tally = Arc::new(Tally::new(ROOM));
         let target = Target::start(&tally, Arc::clone(&self.server), behaviour).await?;
-        let directory = fresh_directory(&self.directory.join("system").display().to_string())?;
+        let directory = fresh_directory(&self.directory.join(directory).display().to_string())?;
         let setting = Setting {
             directory: directory.clone(),
             certificate: self.certificate.clone(),
@@ -100,7 +112,7 @@ impl Bench {
             lines: self.lines.clone(),
         };
         let running = system.start(&setting).await?;
-        let mut stage = Stage { bench: self, directory, running, target, tally };
+        let mut stage = Stage { bench: self, system, directory, running, target, tally };
         let played = tokio::time::timeout(PATIENCE, play(&mut stage)).await;
         let played = played.context("the run takes too long").flatten();
         if played.is_err() {
@@ -117,6 +129,19 @@ impl Bench {
 }
 
 impl Stage<'_> {
+    /// A run of a second system of the same kind, with a target of its own, while this one goes on.
+    ///
+    /// # Errors
+    ///
+    /// As [`Bench::run`].
+    pub async fn beside(
+        &self,
+        behaviour: Behaviour,
+        play: impl AsyncFnOnce(&mut Stage<'_>) -> Result<Sample>,
+    ) -> Result<Sample> {
+        self.bench.run_in("second", self.system, behaviour, play).await
+    }
+
     /// The source's part of a run.
     ///
     /// # Errors

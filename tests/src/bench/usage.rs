@@ -35,6 +35,54 @@ impl Usage {
     }
 }
 
+/// What all processors of the machine have done since its start, in ticks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Processors {
+    all: u64,
+    /// They had nothing to do, or waited for a disk.
+    idle: u64,
+    /// They had work, and the host of this virtual machine did not let them run.
+    stolen: u64,
+}
+
+impl Processors {
+    /// As it is now; nothing where the system does not tell.
+    #[must_use]
+    pub fn now() -> Self {
+        fs::read_to_string("/proc/stat").ok().and_then(|stat| Self::of(&stat)).unwrap_or_default()
+    }
+
+    fn of(stat: &str) -> Option<Self> {
+        // By proc_stat(5); the columns after the eighth are parts of those before.
+        let columns = stat.strip_prefix("cpu ")?.split_whitespace().take(8);
+        let ticks: Vec<u64> = columns.map_while(|ticks| ticks.parse().ok()).collect();
+        let [_, _, _, idle, disk, _, _, stolen] = ticks[..] else { return None };
+        Some(Self { all: ticks.iter().sum(), idle: idle + disk, stolen })
+    }
+
+    /// What came to it since.
+    #[must_use]
+    pub const fn since(self, earlier: Self) -> Self {
+        Self {
+            all: self.all.saturating_sub(earlier.all),
+            idle: self.idle.saturating_sub(earlier.idle),
+            stolen: self.stolen.saturating_sub(earlier.stolen),
+        }
+    }
+
+    /// Percent of the time in which they were idle.
+    #[must_use]
+    pub fn idle_percent(self) -> f64 {
+        100.0 * self.idle as f64 / self.all.max(1) as f64
+    }
+
+    /// Percent of the time that the host gave to others.
+    #[must_use]
+    pub fn stolen_percent(self) -> f64 {
+        100.0 * self.stolen as f64 / self.all.max(1) as f64
+    }
+}
+
 /// Resident memory in bytes of these processes and their descendants; what several share is counted
 /// once.
 #[must_use]
@@ -115,6 +163,15 @@ mod tests {
         let ticks = Duration::from_secs(200);
         let per_second = u32::try_from(rustix::param::clock_ticks_per_second()).expect("small");
         assert_eq!((stat.parent, stat.cpu), (1, ticks / per_second));
+    }
+
+    #[test]
+    fn time_that_the_host_keeps_is_not_idle() {
+        let earlier = Processors::of("cpu  10 0 10 10 10 0 0 10 7 0\ncpu0 1 2 3\n").unwrap();
+        let later = Processors::of("cpu  90 5 50 40 20 5 10 30 9 0\ncpu0 1 2 3\n").unwrap();
+        let between = later.since(earlier);
+        assert_eq!((between.idle_percent(), between.stolen_percent()), (20.0, 10.0));
+        assert_eq!(Processors::of("cpu  1 2 3\ncpu0 1 2 3 4 5 6\n"), None);
     }
 
     #[test]

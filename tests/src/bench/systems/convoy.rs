@@ -13,9 +13,13 @@ pub(super) async fn start(setting: &Setting, nodes: u8) -> Result<Running> {
     // Nodes of a cluster share their configuration, and this port is of one of them.
     let encrypted: Option<SocketAddr> =
         if nodes == 1 { Some(([127, 0, 0, 1], free_port()?).into()) } else { None };
-    let mut shared = configuration(setting);
+    let mut shared = configuration(setting, nodes);
     if let Some(address) = encrypted {
         shared += &format!("smtp-listener {address} tls=yes\n");
+    }
+    if nodes > 3 {
+        // So that each leads as many as the others.
+        shared += &format!("queue-partitions {}\n", 2 * nodes);
     }
     let cluster = Cluster::found(Plan::new(nodes, &setting.directory, shared)).await?;
     Ok(Running {
@@ -55,17 +59,19 @@ pub(super) async fn restart(cluster: &mut Cluster, end: End) -> Result<(Instant,
 }
 
 /// Accounting rows are written, as everybody who runs such a server does. What cannot be sent is
-/// tried again soon, because the bench waits for it.
-fn configuration(setting: &Setting) -> String {
+/// tried again soon, because the bench waits for it. Each node has as many deliveries at a time as
+/// the other servers.
+fn configuration(setting: &Setting, nodes: u8) -> String {
     format!(
         "smtp-server-tls-certificate {}\ntotal-max-smtp-in 2000\n\
          <source 0/0>\n always-allow-relaying yes\n allow-starttls yes\n</source>\n\
          <domain *>\n smtp-hosts [{}]:{}\n use-starttls yes\n require-starttls yes\n\
-         \x20retry-after 1s\n retry-recipients-after 1s\n</domain>\n\
+         \x20retry-after 1s\n retry-recipients-after 1s\n max-smtp-out {}\n</domain>\n\
          <acct-file acct.csv>\n records d, b\n</acct-file>\n{}\n",
         setting.certificate.display(),
         setting.target.ip(),
         setting.target.port(),
+        50 * u32::from(nodes),
         setting.lines.join("\n")
     )
 }

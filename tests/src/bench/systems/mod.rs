@@ -27,6 +27,10 @@ pub enum System {
     Convoy,
     /// Three nodes that share the machine; every message is on the disks of two before its 250.
     Convoy3,
+    /// Five nodes on the machine.
+    Convoy5,
+    /// Nine nodes on the machine.
+    Convoy9,
     /// Postfix, as Debian packages it.
     Postfix,
     /// Haraka, from npm.
@@ -87,9 +91,23 @@ impl System {
             Self::Straight => "source to target",
             Self::Convoy => "convoy",
             Self::Convoy3 => "convoy, 3 nodes",
+            Self::Convoy5 => "convoy, 5 nodes",
+            Self::Convoy9 => "convoy, 9 nodes",
             Self::Postfix => "postfix",
             Self::Haraka => "haraka",
             Self::Exim => "exim",
+        }
+    }
+
+    /// How many nodes it has, if it is Convoy.
+    #[must_use]
+    pub const fn nodes(self) -> Option<u8> {
+        match self {
+            Self::Convoy => Some(1),
+            Self::Convoy3 => Some(3),
+            Self::Convoy5 => Some(5),
+            Self::Convoy9 => Some(9),
+            Self::Straight | Self::Postfix | Self::Haraka | Self::Exim => None,
         }
     }
 
@@ -98,7 +116,9 @@ impl System {
     #[must_use]
     pub fn missing(self, peers: &Path) -> Option<PathBuf> {
         let file = match self {
-            Self::Straight | Self::Convoy | Self::Convoy3 => return None,
+            Self::Straight | Self::Convoy | Self::Convoy3 | Self::Convoy5 | Self::Convoy9 => {
+                return None;
+            }
             Self::Postfix => "/usr/sbin/postfix",
             Self::Haraka => "haraka/node_modules/Haraka/bin/haraka",
             Self::Exim => "exim/usr/sbin/exim4",
@@ -121,6 +141,8 @@ impl System {
             }
             Self::Convoy => convoy::start(setting, 1).await,
             Self::Convoy3 => convoy::start(setting, 3).await,
+            Self::Convoy5 => convoy::start(setting, 5).await,
+            Self::Convoy9 => convoy::start(setting, 9).await,
             Self::Postfix => postfix::start(setting).await,
             Self::Haraka => haraka::start(setting, &setting.peers.join("haraka")).await,
             Self::Exim => exim::start(setting, &setting.peers.join("exim")).await,
