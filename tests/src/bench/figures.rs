@@ -25,6 +25,8 @@ pub enum Figure {
     Cpu,
     /// Processor time of source and target for a message.
     BenchCpu,
+    /// Percent of the time in which the processors worked for neither the system nor the bench.
+    Others,
     /// Percent of the time in which the processors had nothing to do.
     Idle,
     /// Percent of the time that the host of a virtual machine gave them to others.
@@ -143,6 +145,7 @@ impl Figure {
         Self::DeliverMost,
         Self::Cpu,
         Self::BenchCpu,
+        Self::Others,
         Self::Idle,
         Self::Stolen,
         Self::Written,
@@ -180,6 +183,7 @@ impl Figure {
             Self::DeliverMost => ("deliver_ms_p99", "p99", 1),
             Self::Cpu => ("cpu_us_per_message", "CPU us/message", 0),
             Self::BenchCpu => ("bench_cpu_us_per_message", "of bench", 0),
+            Self::Others => ("others_percent", "others %", 0),
             Self::Idle => ("idle_percent", "idle %", 0),
             Self::Stolen => ("stolen_percent", "stolen %", 0),
             Self::Written => ("written_per_byte", "written/byte", 2),

@@ -155,6 +155,7 @@ fn sample(sent: &Sent, tally: &Tally, costs: &Costs, memory: u64) -> Sample {
         (Figure::AcceptMedian, ms(&times.accept, 0.5)),
         (Figure::AcceptMost, ms(&times.accept, 0.99)),
         (Figure::BenchCpu, each(costs.bench.cpu)),
+        (Figure::Others, costs.processors.others_percent(costs.system.cpu + costs.bench.cpu)),
         (Figure::Idle, costs.processors.idle_percent()),
         (Figure::Stolen, costs.processors.stolen_percent()),
     ]);

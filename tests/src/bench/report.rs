@@ -106,7 +106,7 @@ impl Report {
         let stolen = samples.filter_map(|sample| sample.figures.get(&Figure::Stolen).copied());
         let stolen = stolen.fold(0.0, f64::max);
         let shared = (stolen >= STOLEN_PERCENT).then(|| {
-            format!("; others had up to {stolen:.0} % of their time, which spoils ratios, too")
+            format!("; the host kept up to {stolen:.0} % of their time, which spoils ratios, too")
         });
         let (slowed, shared) = (slowed.unwrap_or_default(), shared.unwrap_or_default());
         format!("{} processors{slowed}{shared}", self.cores)
@@ -312,7 +312,7 @@ mod tests {
             let result = Ok(Sample { figures, ..Sample::default() });
             let runs = vec![Run { result, ..run(System::Convoy, 1, 0.0) }];
             let report = Report { runs, ..Report::default() };
-            assert_eq!(report.machine().contains("others had up to"), is_named, "{stolen}");
+            assert_eq!(report.machine().contains("the host kept"), is_named, "{stolen}");
         }
     }
 

@@ -76,6 +76,14 @@ impl Processors {
         100.0 * self.idle as f64 / self.all.max(1) as f64
     }
 
+    /// Percent of the time in which they worked, but for `own`.
+    #[must_use]
+    pub fn others_percent(self, own: Duration) -> f64 {
+        let own = own.as_secs_f64() * rustix::param::clock_ticks_per_second() as f64;
+        let busy = self.all.saturating_sub(self.idle + self.stolen) as f64;
+        100.0 * (busy - own).max(0.0) / self.all.max(1) as f64
+    }
+
     /// Percent of the time that the host gave to others.
     #[must_use]
     pub fn stolen_percent(self) -> f64 {
@@ -171,6 +179,8 @@ mod tests {
         let later = Processors::of("cpu  90 5 50 40 20 5 10 30 9 0\ncpu0 1 2 3\n").unwrap();
         let between = later.since(earlier);
         assert_eq!((between.idle_percent(), between.stolen_percent()), (20.0, 10.0));
+        let others = |own| between.others_percent(Duration::from_secs(own));
+        assert_eq!((others(0), others(60)), (70.0, 0.0));
         assert_eq!(Processors::of("cpu  1 2 3\ncpu0 1 2 3 4 5 6\n"), None);
     }
 

@@ -7,7 +7,7 @@ use tokio::process::Command;
 
 use super::program::Program;
 use super::{Kind, Running, Setting};
-use crate::programs::free_port;
+use crate::programs::{free_port, run};
 
 pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running> {
     let (directory, port) = (&setting.directory, free_port()?);
@@ -15,10 +15,16 @@ pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running
         std::fs::create_dir_all(directory.join(part))?;
     }
     let certificate = setting.certificate.display();
+    // Without these it has openssl search for some, which takes a processor for up to minutes.
+    let group = ["genpkey", "-genparam", "-algorithm", "DH", "-pkeyopt", "group:ffdhe2048"];
     let files = [
+        ("config/dhparams.pem", run("openssl", &group).await?),
         ("config/smtp.ini", format!("listen=127.0.0.1:{port}\nnodes=cpus\n")),
         ("config/plugins", "tls\nbench\n".to_owned()),
-        ("config/tls.ini", format!("key={certificate}\ncert={certificate}\n")),
+        (
+            "config/tls.ini",
+            format!("key={certificate}\ncert={certificate}\ndhparam=dhparams.pem\n"),
+        ),
         ("config/outbound.ini", "concurrency_max=50\n".to_owned()),
         ("config/log.ini", "[main]\nlevel=error\n".to_owned()),
         ("config/me", "haraka.example\n".to_owned()),

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
@@ -15,10 +15,12 @@ use crate::node::eventually;
 /// How long it may take to end.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A running program; it is killed when dropped.
+/// A running program; when dropped it is killed with all that it has started, which would take processors
+/// from the next run.
 #[derive(Debug)]
 pub(super) struct Program {
     child: Child,
+    group: Pid,
     output: PathBuf,
 }
 
@@ -36,10 +38,11 @@ impl Program {
             .stdin(Stdio::null())
             .stdout(file.try_clone()?)
             .stderr(file)
-            .kill_on_drop(true)
+            .process_group(0)
             .spawn()
             .with_context(|| format!("cannot start {:?}", command.as_std().get_program()))?;
-        let program = Self { child, output };
+        let group = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
+        let program = Self { child, group: group.context("it has no process")?, output };
         let listens = async || TcpStream::connect(listener).await.ok();
         eventually("the server", listens).await.with_context(|| program.said())?;
         Ok(program)
@@ -56,12 +59,45 @@ impl Program {
 
     /// SIGTERM, and SIGKILL when that is not enough.
     pub(super) async fn stop(mut self) -> Result<()> {
-        if let Some(pid) = self.pid().and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?)) {
-            kill_process(pid, Signal::TERM)?;
-        }
+        kill_process(self.group, Signal::TERM)?;
         if tokio::time::timeout(PATIENCE, self.child.wait()).await.is_err() {
             self.child.kill().await?;
         }
+        Ok(())
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        // Mostly nothing is left of it.
+        let _ = kill_process_group(self.group, Signal::KILL);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt as _;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn what_a_server_has_started_ends_with_it() -> Result<()> {
+        let (directory, ours) = (tempfile::tempdir()?, TcpListener::bind("127.0.0.1:0").await?);
+        let address = ours.local_addr()?;
+        // Its child holds a connection for as long as it lives.
+        let child = format!("echo; exec sleep 600) >/dev/tcp/127.0.0.1/{}", address.port());
+        let mut command = Command::new("bash");
+        command.args(["-c", &format!("({child} & wait")]);
+        let program = Program::start(command, directory.path(), address).await?;
+        let mut held = loop {
+            let (mut stream, _) = ours.accept().await?;
+            if stream.read_u8().await.is_ok() {
+                break stream;
+            }
+        };
+        program.stop().await?;
+        assert_eq!(tokio::time::timeout(PATIENCE, held.read(&mut [0])).await??, 0);
         Ok(())
     }
 }
