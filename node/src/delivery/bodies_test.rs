@@ -7,6 +7,7 @@ use super::*;
 use crate::delivery::fixture::{Behaviour, GROUP, Message, Sink};
 use crate::delivery::tests::{Site, to};
 use crate::message::Class;
+use crate::queue::model::Switches;
 
 const MIB: u64 = 1 << 20;
 
@@ -70,6 +71,15 @@ fn site(sink: &Sink, rest: &str) -> Site {
     Site::start(&format!("max-bytes-in-delivery 500k\n{domain}"))
 }
 
+async fn until(is_so: impl Fn() -> bool) {
+    let looks = async {
+        while !is_so() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(20), looks).await.expect("it comes to be so");
+}
+
 fn long() -> String {
     format!("Subject: x\r\n\r\n{}", format!("{}\r\n", "x".repeat(98)).repeat(2000))
 }
@@ -86,9 +96,7 @@ async fn long_messages_of_a_slow_receiver_wait_while_other_mail_goes() {
     site.queue.submit(to(&["short@slow.example"]));
     site.queue.submit(Message { body: &long, ..to(&["long@other.example"]) });
     // Every message has a session that has looked at it, so all that may go are on their way.
-    while sink.arrivals() < 3 || *site.queue.loads.lock() < 5 {
-        let _ = tokio::time::timeout(Duration::from_millis(10), sink.arrived.notified()).await;
-    }
+    until(|| sink.arrivals() >= 3 && *site.queue.loads.lock() >= 5).await;
     assert_eq!(*site.queue.bodies_read.lock(), 2);
     gate.add_permits(5);
     site.queue.until_empty().await;
@@ -106,4 +114,21 @@ async fn a_session_does_not_wait_for_room_that_it_holds_itself() {
     site.queue.until_empty().await;
     assert_eq!((sink.messages().len(), sink.connections()), (5, 1));
     assert!(sink.messages().iter().all(|message| message.data.len() >= long.len()));
+}
+
+#[actix_rt::test]
+async fn a_message_that_has_waited_for_room_heeds_a_pause() {
+    let site = Site::start("max-bytes-in-delivery 2k\n<domain *>\n type discard\n</domain>\n");
+    let all_room = site.delivery.env.bodies.at_once(at(99), "x.example", text(1)).unwrap();
+    site.queue.submit(Message { body: &long(), ..to(&["a@x.example"]) });
+    until(|| *site.queue.loads.lock() > 0).await;
+    let paused_queues = vec!["x.example/*".to_owned()];
+    site.queue.switches.send_replace(Switches { paused_queues, ..Switches::default() });
+    drop(all_room);
+    // Its session has had the room, and has done with it.
+    let has_room = || site.delivery.env.bodies.at_once(at(99), "x.example", text(1)).is_some();
+    until(has_room).await;
+    site.queue.look(|state| assert_eq!(state.messages.len(), 1));
+    site.queue.switches.send_replace(Switches::default());
+    site.queue.until_empty().await;
 }

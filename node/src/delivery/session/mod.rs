@@ -116,8 +116,11 @@ impl Spec {
 
     /// Must the session end after its current message, because of what its queue may do?
     fn is_restrained(&self) -> bool {
-        self.is_too_fast()
-            || Held::new(&self.env.switches.borrow()).paused_by(&self.queue).is_some()
+        self.is_too_fast() || self.is_paused()
+    }
+
+    fn is_paused(&self) -> bool {
+        Held::new(&self.env.switches.borrow()).paused_by(&self.queue).is_some()
     }
 
     /// The settings by which the queue goes now.

@@ -108,7 +108,10 @@ async fn in_turn(
             return Err(BatchEnd::NotTried);
         }
     };
-    // An operator may have deleted or held recipients meanwhile.
+    // An operator may have paused the queue meanwhile, or deleted or held recipients.
+    if spec.is_paused() {
+        return Err(BatchEnd::NotTried);
+    }
     spec.env.work.load(locator).await.zip(body).ok_or(GONE)
 }
 
