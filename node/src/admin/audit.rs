@@ -34,11 +34,7 @@ pub(super) async fn audit(
         let group = GroupId(point.group);
         let index = (point.index > 0).then_some(point.index);
         let one = here(ports, &request, group, index).await?;
-        return Ok(proto::AuditReply {
-            partitions: vec![one],
-            missing: vec![],
-            marks: marks(ports),
-        });
+        return Ok(with_marks(ports, one));
     }
     let Told { views, missing, .. } = members::told(ports, scope).await;
     let mut reply = proto::AuditReply { missing, ..proto::AuditReply::default() };
@@ -141,7 +137,7 @@ async fn ask_replicas(
     let mut said: Said = others.into_iter().map(|(node, reply)| (node, Ok(reply))).collect();
     said.extend(missing.into_iter().map(|gone| (NodeId(gone.node), Err(gone.reason))));
     if let Some(own) = own {
-        let own = own.map(|one| proto::AuditReply { partitions: vec![one], ..Default::default() });
+        let own = own.map(|one| with_marks(ports, one));
         said.push((ports.cluster.me(), own.map_err(|status| status.message().to_owned())));
     }
     said.sort_by_key(|(node, _)| *node);
@@ -249,6 +245,11 @@ fn check_marks(partition: &mut proto::AuditedPartition, marks: &BTreeMap<GroupId
             at.index, at.n, mark.index, mark.n
         ));
     }
+}
+
+/// What this node says of a partition. The marks are taken afterwards: rows are acknowledged all the time.
+fn with_marks(ports: &Ports, one: proto::AuditedPartition) -> proto::AuditReply {
+    proto::AuditReply { partitions: vec![one], missing: vec![], marks: marks(ports) }
 }
 
 fn marks(ports: &Ports) -> Vec<proto::AuditMark> {
