@@ -12,4 +12,6 @@ for part in run tmp var/spool; do mount -t tmpfs -o mode=1777 tmpfs "$root/$part
 mkdir -m 711 "$root/var/spool/smtpd"
 mkdir -m 777 "$root/var/spool/exim4"
 mount --bind "$work" "$root/work"
-exec chroot "$root" "$@"
+# No `exec`: a program that changes its user is no longer killed with its parent. This shell is, and with
+# the first process of a namespace all others end.
+chroot "$root" "$@"
