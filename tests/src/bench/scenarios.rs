@@ -95,6 +95,7 @@ const ALL: &[System] = &[
     System::Postfix,
     System::Haraka,
     System::Exim,
+    System::Kumomta,
 ];
 const ONE_NODE: &[System] = &[System::Straight, System::Convoy, System::Postfix];
 const SERVERS: &[System] = &[System::Convoy, System::Convoy3, System::Postfix];

@@ -4,6 +4,7 @@
 mod convoy;
 mod exim;
 mod haraka;
+mod kumomta;
 mod postfix;
 mod program;
 
@@ -37,7 +38,12 @@ pub enum System {
     Haraka,
     /// Exim, as Debian packages it.
     Exim,
+    /// KumoMTA, if its package is installed.
+    Kumomta,
 }
+
+/// Where the packages of KumoMTA have their server.
+const KUMOD: &str = "/opt/kumomta/sbin/kumod";
 
 /// What a system is to work with.
 #[derive(Clone, Debug)]
@@ -96,6 +102,7 @@ impl System {
             Self::Postfix => "postfix",
             Self::Haraka => "haraka",
             Self::Exim => "exim",
+            Self::Kumomta => "kumomta",
         }
     }
 
@@ -107,7 +114,7 @@ impl System {
             Self::Convoy3 => Some(3),
             Self::Convoy5 => Some(5),
             Self::Convoy9 => Some(9),
-            Self::Straight | Self::Postfix | Self::Haraka | Self::Exim => None,
+            Self::Straight | Self::Postfix | Self::Haraka | Self::Exim | Self::Kumomta => None,
         }
     }
 
@@ -122,6 +129,7 @@ impl System {
             Self::Postfix => "/usr/sbin/postfix",
             Self::Haraka => "haraka/node_modules/Haraka/bin/haraka",
             Self::Exim => "exim/usr/sbin/exim4",
+            Self::Kumomta => KUMOD,
         };
         // An absolute path stays as it is.
         Some(peers.join(file)).filter(|path| !path.exists())
@@ -146,6 +154,7 @@ impl System {
             Self::Postfix => postfix::start(setting).await,
             Self::Haraka => haraka::start(setting, &setting.peers.join("haraka")).await,
             Self::Exim => exim::start(setting, &setting.peers.join("exim")).await,
+            Self::Kumomta => kumomta::start(setting, Path::new(KUMOD)).await,
         }
     }
 }

@@ -1,0 +1,66 @@
+//! KumoMTA, with its queue in RocksDB and every message synced before its `250`.
+
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use tokio::process::Command;
+
+use super::program::Program;
+use super::{Kind, Running, Setting};
+use crate::programs::free_port;
+
+pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running> {
+    let (directory, port) = (&setting.directory, free_port()?);
+    std::fs::write(directory.join("init.lua"), policy(setting, port))?;
+    let mut command = Command::new(installed);
+    command.args(["--policy", "init.lua"]).env("KUMOD_LOG", "error");
+    if rustix::process::geteuid().is_root() {
+        // It wants to be told who it is to be.
+        command.args(["--user", "root"]);
+    }
+    let listener = ([127, 0, 0, 1], port).into();
+    let program = Program::start(command, directory, listener).await?;
+    let process = program.pid().context("KumoMTA has ended")?;
+    Ok(Running {
+        listeners: vec![listener],
+        encrypted: Vec::new(),
+        processes: vec![process],
+        kind: Kind::Program(program),
+    })
+}
+
+/// A sync holds up the thread of its session, so there are many threads: with the default, one for two
+/// processors, it has a third of the speed. Mail for which the ready queue has no room would wait for up
+/// to a minute, so there is room for all. Like Convoy it logs deliveries and bounces only.
+fn policy(setting: &Setting, port: u16) -> String {
+    let (certificate, target) = (setting.certificate.display(), setting.target);
+    format!(
+        "local kumo = require 'kumo'
+kumo.on('pre_init', function() kumo.set_smtpsrv_threads(50) end)
+kumo.on('init', function()
+  kumo.configure_accounting_db_path 'accounting.db'
+  kumo.define_spool {{ name = 'data', path = 'data', kind = 'RocksDB' }}
+  kumo.define_spool {{ name = 'meta', path = 'meta', kind = 'RocksDB' }}
+  kumo.configure_local_logs {{
+    log_dir = 'logs', per_record = {{ Reception = {{ enable = false }} }},
+  }}
+  kumo.start_esmtp_listener {{
+    listen = '127.0.0.1:{port}', max_messages_per_connection = 100000000,
+    tls_certificate = '{certificate}', tls_private_key = '{certificate}',
+  }}
+end)
+kumo.on('smtp_server_message_received', function(message) message:set_force_sync(true) end)
+kumo.on('get_queue_config', function()
+  return kumo.make_queue_config {{
+    protocol = {{ smtp = {{ mx_list = {{ '{target}' }} }} }}, retry_interval = '1s',
+  }}
+end)
+kumo.on('get_egress_path_config', function()
+  return kumo.make_egress_path {{
+    enable_tls = 'RequiredInsecure', enable_mta_sts = false, prohibited_hosts = {{}},
+    connection_limit = 50, max_ready = 1000000, max_deliveries_per_connection = 100000000,
+  }}
+end)
+"
+    )
+}
