@@ -62,6 +62,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
@@ -94,6 +95,7 @@ pub fn run(path: &Path, join: Option<JoinWith>) -> Result<bool> {
         Log::start(LogSettings::of(&opening.local.server)).context("cannot open the log file")?;
     tracing_subscriber::registry().with(layer).init();
     tracing::info!("mtad {} starting", crate::VERSION);
+    allow_all_descriptors();
 
     let log = Arc::new(log);
     let ended = serve(opening, join, &log);
@@ -102,6 +104,15 @@ pub fn run(path: &Path, join: Option<JoinWith>) -> Result<bool> {
     }
     log.stop();
     Ok(ended? == Ended::Asked)
+}
+
+/// Each connection and each table file of the store takes one. The usual soft limit of 1,024 is for
+/// programs that use `select`.
+fn allow_all_descriptors() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        tracing::warn!("the limit on open files stays as it is: {error}");
+    }
 }
 
 /// Starts the node, and stops it when it is told to or cannot go on.

@@ -9,6 +9,10 @@ use crate::queue::machine::Table;
 const WAL_BYTES: u64 = 128 << 20;
 /// Table files of bodies, which hold little more than where the bytes are, before they are made one.
 const BODY_TABLES: i32 = 12;
+/// The level that new table files are merged with, in families that [grow](grows).
+const FIRST_LEVEL_BYTES: u64 = 8 << 20;
+/// Their longest table files.
+const TABLE_BYTES: u64 = 16 << 20;
 
 pub(super) fn database_options() -> Options {
     let mut options = Options::default();
@@ -35,6 +39,9 @@ pub(super) fn family_options(family: Family, sizes: &Sizes, cache: &Cache) -> Op
         Family::Body | Family::Log => appended(),
         Family::Meta | Family::Table(_) => Options::default(),
     };
+    if grows(family) {
+        options = compacted_in_place(&options);
+    }
     options.set_compression_type(DBCompressionType::Lz4);
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
@@ -73,9 +80,69 @@ pub(super) fn family_options(family: Family, sizes: &Sizes, cache: &Cache) -> Op
     options
 }
 
+/// Does it have rows for each message, which stay for minutes or days?
+const fn grows(family: Family) -> bool {
+    match family {
+        Family::Body => true,
+        Family::Table(Table::Message | Table::Recipient | Table::Due | Table::Token) => true,
+        Family::Meta | Family::Log | Family::Table(Table::State | Table::Outbox) => false,
+    }
+}
+
+/// Every group adds rows behind its last ones, so each new file spans nearly all keys. By default all rows
+/// would be written again for every few of these files, until they are 256 MiB: that is millions of them. So
+/// new files are merged with a small level only, and cut there by group. The pieces then overlap nothing, and
+/// move down without being read.
+fn compacted_in_place(options: &Options) -> Options {
+    // Group, epoch and, of tokens, the kind of row.
+    let cut = "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=7}";
+    let mut options =
+        options.clone().get_options_from_string(cut).expect("RocksDB has this option");
+    options.set_max_bytes_for_level_base(FIRST_LEVEL_BYTES);
+    options.set_target_file_size_base(TABLE_BYTES);
+    options
+}
+
 /// For rows that each group adds behind its last one: the buffer remembers where that was, instead of
 /// searching for it. Keys begin with the four bytes of the group.
 fn appended() -> Options {
     let hint = "memtable_insert_with_hint_prefix_extractor=fixed:4";
     Options::default().get_options_from_string(hint).expect("RocksDB has this option")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+
+    use rocksdb::WaitForCompactOptions;
+
+    use super::*;
+    use crate::id::GroupId;
+    use crate::queue::store::database::Database;
+    use crate::queue::store::keys;
+
+    #[test]
+    fn a_backlog_is_not_written_again_while_it_grows() {
+        const BUFFERS: u64 = 48;
+        const ROWS: u64 = 1000;
+        let (dir, family) = (tempfile::tempdir().unwrap(), Family::Table(Table::Message));
+        let database = Database::open(dir.path(), &Sizes::default()).unwrap();
+        let mut seen = HashMap::new();
+        for buffer in 0..BUFFERS {
+            let mut batch = database.batch();
+            for index in buffer * ROWS..(buffer + 1) * ROWS {
+                let state = keys::state(GroupId(u32::try_from(index % 4).unwrap()), 0);
+                let key = [state.as_slice(), &index.to_be_bytes()].concat();
+                batch.put(family, &key, &rand::random::<[u8; 1024]>());
+            }
+            database.write(batch, false).unwrap();
+            database.db.flush_cf(database.family(family)).unwrap();
+            database.db.wait_for_compact(&WaitForCompactOptions::default()).unwrap();
+            let files = database.db.live_files().unwrap();
+            seen.extend(files.into_iter().map(|file| (file.name, file.num_entries)));
+        }
+        // With RocksDB's defaults it is more than seven times.
+        let times = seen.values().sum::<u64>() as f64 / (BUFFERS * ROWS) as f64;
+        assert!(times < 3.5, "rows were written {times} times");
+    }
 }
