@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout_at};
 
 use super::counters::Counters;
@@ -27,7 +27,9 @@ const MAX_HANDSHAKES_OF_CLIENT: usize = MAX_HANDSHAKES / 2;
 /// Texts of which so much has come wait for each other when memory is scarce.
 const LONG_BYTES: u64 = 128 << 10;
 /// So many of them go on then.
-const LANES: usize = 8;
+const LANES: usize = 4;
+/// A text that is still being read after so long in a lane has a slow client.
+const SLOW: Duration = Duration::from_millis(500);
 /// Between two looks of one that waits at whether memory is still scarce.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
@@ -55,6 +57,7 @@ impl Admission {
             in_flight: Arc::new(InFlight {
                 bytes: AtomicU64::new(0),
                 lanes: Arc::new(Semaphore::new(LANES)),
+                crowded: Notify::new(),
             }),
             handshakes: Turns::new(MAX_HANDSHAKES, MAX_HANDSHAKES_OF_CLIENT),
         }
@@ -74,6 +77,11 @@ impl Admission {
     /// An empty lease of message bytes.
     pub(super) fn lease(&self) -> ByteLease {
         ByteLease { total: Arc::clone(&self.in_flight), held_bytes: 0, lane: Lane::Unasked }
+    }
+
+    /// Resolves when a long text is read while memory is scarce, or was since the last call.
+    pub(super) async fn crowded(&self) {
+        self.in_flight.crowded.notified().await;
     }
 
     pub(super) fn bytes_in_flight(&self) -> u64 {
@@ -156,6 +164,7 @@ impl Drop for ConnectionPermit {
 struct InFlight {
     bytes: AtomicU64,
     lanes: Arc<Semaphore>,
+    crowded: Notify,
 }
 
 /// The right of a long text to go on while memory is scarce.
@@ -165,6 +174,7 @@ enum Lane {
     Wanted(Instant),
     Held {
         _permit: OwnedSemaphorePermit,
+        since: Instant,
     },
 }
 
@@ -200,15 +210,22 @@ impl ByteLease {
     }
 
     /// Waits until more of the text should be read. Many long ones that grow side by side would reach
-    /// `max_total` before any is complete, and be sent in vain. So from a quarter of it on only a few go on,
-    /// in the order in which they asked. Those may be slow: after `patience` a text goes on anyway.
+    /// `max_total` before any is complete, and be sent in vain. So from an eighth of it on only a few go on,
+    /// in the order in which they asked. Up to half of it, a slow one goes on without its lane. Beyond
+    /// that all lanes may be slow: after `patience` a text goes on anyway.
     pub(super) async fn give_way(&mut self, max_total: u64, patience: Duration) {
-        let InFlight { bytes, lanes } = &*self.total;
-        let is_scarce = || bytes.load(Ordering::Acquire) > max_total / 4;
+        let InFlight { bytes, lanes, crowded } = &*self.total;
+        let is_scarce = || bytes.load(Ordering::Acquire) > max_total / 8;
         if self.held_bytes < LONG_BYTES || !is_scarce() {
             return;
         }
+        crowded.notify_one();
         let now = monotonic();
+        if matches!(self.lane, Lane::Held { since, .. } if now - since > SLOW)
+            && bytes.load(Ordering::Acquire) < max_total / 2
+        {
+            self.lane = Lane::Wanted(now);
+        }
         let until = match self.lane {
             Lane::Unasked => now + patience,
             Lane::Wanted(until) if now < until => until,
@@ -221,7 +238,9 @@ impl ByteLease {
             }
         };
         tokio::select! {
-            Ok(_permit) = Arc::clone(lanes).acquire_owned() => self.lane = Lane::Held { _permit },
+            Ok(_permit) = Arc::clone(lanes).acquire_owned() => {
+                self.lane = Lane::Held { _permit, since: monotonic() };
+            }
             _ = timeout_at(until.into(), relief) => {}
         }
     }
@@ -273,6 +292,20 @@ mod tests {
         ahead[0].resize(0, MAX);
         assert!(!goes_on(&mut holding(&admission, LONG_BYTES)), "another one asked before");
         assert!(waiting.now_or_never().is_some());
+    }
+
+    #[tokio::test]
+    async fn a_slow_text_leaves_its_lane_to_the_next_one_while_there_is_room() {
+        for (others_bytes, expected) in [(0, true), (MAX / 2, false)] {
+            let admission = Admission::new(Arc::default());
+            let mut ahead = take_all_lanes(&admission);
+            let _others = holding(&admission, others_bytes);
+            let Lane::Held { since, .. } = &mut ahead[0].lane else { panic!("it has no lane") };
+            *since -= 2 * SLOW;
+            assert!(goes_on(&mut ahead[0]));
+            assert_eq!(goes_on(&mut holding(&admission, LONG_BYTES)), expected, "{others_bytes}");
+            assert!(goes_on(&mut ahead[0]), "it does not wait again");
+        }
     }
 
     #[tokio::test]

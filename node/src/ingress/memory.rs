@@ -88,8 +88,13 @@ pub(super) async fn watch(shared: Arc<Shared>) {
     }
 }
 
+/// What the process has in memory. Blocks.
+pub(super) fn resident_bytes() -> Option<u64> {
+    bytes_of(&fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
+}
+
 fn measure() -> Option<Usage> {
-    let used_bytes = bytes_of(&fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")?;
+    let used_bytes = resident_bytes()?;
     let machine = bytes_of(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:")?;
     // A container or a service may be given less.
     let group = fs::read_to_string("/proc/self/cgroup").ok().and_then(|text| limit_file(&text));

@@ -24,6 +24,7 @@ mod reports;
 mod shared;
 mod submission;
 mod tokens;
+mod trim;
 mod turns;
 mod vmta;
 mod warm_up;
@@ -293,10 +294,13 @@ impl Ingress {
         self.shared.memory.usage()
     }
 
-    /// Looks how much memory the process has (`max-memory-usage-percent`), as long as it is polled. For a
-    /// runtime of several threads.
+    /// Looks how much memory the process has (`max-memory-usage-percent`), and gives back what long
+    /// messages leave behind, as long as it is polled. For a runtime of several threads.
     pub fn watch_memory(&self) -> impl Future<Output = ()> + Send + use<> {
-        memory::watch(Arc::clone(&self.shared))
+        let shared = Arc::clone(&self.shared);
+        async move {
+            tokio::join!(memory::watch(Arc::clone(&shared)), trim::watch(shared));
+        }
     }
 
     /// Stops listening, lets connections finish their transactions, answers `421`; ends what is

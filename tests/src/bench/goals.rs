@@ -71,8 +71,8 @@ const GOALS: &[(&str, &[Row])] = &[
         "crowd",
         &[
             ("messages put off", Convoy, Itself(Figure::PutOff), Most(0.0)),
-            // `max-bytes-in-flight`, and as much for the program and the buffers of its store.
-            ("peak, MiB", Convoy, Itself(Figure::PeakMemory), Most(512.0)),
+            // `max-bytes-in-flight`, for the node as a whole.
+            ("peak, MiB", Convoy, Itself(Figure::PeakMemory), Most(256.0)),
         ],
     ),
     ("backlog", BACKLOG),

@@ -71,9 +71,12 @@ pub(super) const TABLE: &[Directive] = &[
             "How many bytes of messages may be received and not yet committed to the queue, over \
               all connections. Beyond it MAIL is answered with a temporary 452 reply, so that a \
               slow disk or a lost majority cannot exhaust the memory. The last quarter is for \
-              clients with always-allow-relaying: strangers cannot shut them out. When a quarter \
-              is in use, large messages are read eight at a time, so that they do not fill the \
-              rest before any is complete; the others wait, for 30 seconds at most.",
+              clients with always-allow-relaying: strangers cannot shut them out. When an eighth \
+              is in use, large messages are read four at a time, so that they do not fill the \
+              rest before any is complete; the others wait, for 30 seconds at most. Slow clients \
+              hold nobody up until half is in use. While large messages take turns, a node \
+              whose whole memory is near this limit gives what it has freed back to the system, \
+              which takes processor time.",
         ),
     Directive::new("max-bytes-in-delivery", GLOBAL, SIZE)
         .overridable()

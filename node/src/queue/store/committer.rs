@@ -26,7 +26,7 @@ const BATCH_WRITES: usize = 1024;
 
 /// After so many bytes the logs are to be looked at: what goes from them before the buffer is full that
 /// holds new bodies is not written a second time.
-const GROWN_BYTES: usize = 24 << 20;
+const GROWN_BYTES: usize = 16 << 20;
 
 /// Called on the committer's thread when the write is on stable storage, or has failed.
 pub(crate) type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;

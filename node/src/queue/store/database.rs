@@ -100,7 +100,8 @@ pub(crate) struct Database {
     db: DB,
     /// For single rows: making options takes longer than many a look-up.
     reading: ReadOptions,
-    /// A buffer of bodies with so many bytes might be full before the logs are purged the next time.
+    /// A buffer of bodies with so many bytes ends at the next purge of the logs. With less, more of it would
+    /// be needed still; with more, it and the next one would be most of a node's memory.
     turn_bytes: u64,
     /// Do compactions move bodies out of old files?
     collects: Mutex<bool>,
@@ -126,7 +127,7 @@ impl Database {
         Ok(Self {
             db,
             reading,
-            turn_bytes: sizes.body_buffer_bytes as u64 / 8 * 5,
+            turn_bytes: sizes.body_buffer_bytes as u64 / 16 * 7,
             collects: Mutex::new(false),
             captures: Captures::default(),
             recents: Recents::default(),

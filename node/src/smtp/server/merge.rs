@@ -6,8 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::action::{Action, Greeting};
+use super::buffer::HEADROOM_BYTES;
 use super::state::{Dialogue, State, Transfer};
-use super::text::{Body, DataReader, Fault, HEADROOM_BYTES};
+use super::text::{Body, DataReader, Fault};
 use super::transfer::fault_reply;
 use super::{Server, limits};
 use crate::clock::Instant;
@@ -232,7 +233,8 @@ impl Merge {
     fn take_part(&mut self, number: u16, body: Body) -> Result<(), Fault> {
         let Some(content) = &mut self.content else { return Err(Fault::NoRoom) };
         match body {
-            Body::Kept { mut bytes, .. } => {
+            Body::Kept { buffer, .. } => {
+                let mut bytes = buffer.into_whole();
                 content.held_bytes += bytes.len();
                 content.parts.insert(number, bytes.split_off(HEADROOM_BYTES).freeze());
                 Ok(())

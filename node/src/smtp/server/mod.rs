@@ -15,6 +15,7 @@
 mod action;
 mod answer;
 mod auth;
+mod buffer;
 mod check;
 mod commands;
 mod limits;
@@ -34,9 +35,9 @@ pub use self::action::{
     Action, AuthResult, Choices, Claim, Conditions, Greeting, Identity, Incoming, LogLine, Policy,
     SubmitResult, Tls,
 };
+pub use self::buffer::HEADROOM_BYTES;
 pub use self::limits::MAX_HEADER_BYTES;
 use self::state::{Dialogue, Login, Session, State};
-pub use self::text::HEADROOM_BYTES;
 use self::text::Line;
 use super::command::{self, Command, CommandError};
 use super::merge::MergeCommand;

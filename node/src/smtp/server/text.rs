@@ -4,17 +4,9 @@
 //! SMTP smuggling): every other arrangement of CR, LF and dot is content, and content with a bare
 //! CR or LF is refused once its end has come, so that both sides stay in step.
 
-use bytes::BytesMut;
 use memchr::{memchr, memchr2};
 
-/// Room kept free before the text, so that trace fields go in front without copying the message.
-pub const HEADROOM_BYTES: usize = 2048;
-
-/// Most bytes set aside at first because a client announced them.
-const MAX_RESERVED_BYTES: usize = 64 * 1024;
-
-/// Later all that was announced is set aside, but not more than so many times what has come.
-const TRUST: usize = 4;
+use super::buffer::{Buffer, HEADROOM_BYTES};
 
 /// Why a message is not kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,8 +22,8 @@ pub(super) enum Fault {
 /// The text of a message as far as it has come.
 #[derive(Debug)]
 pub(super) enum Body {
-    /// Headroom and text, and how long both will be as far as the client has said.
-    Kept { bytes: BytesMut, max_bytes: u64, announced_bytes: usize },
+    /// Headroom and text, and how long the text may be.
+    Kept { buffer: Buffer, max_bytes: u64 },
     /// Read on, kept no more.
     Dropped(Fault),
 }
@@ -42,25 +34,16 @@ impl Body {
         let text_bytes = announced_bytes.unwrap_or(0).min(max_bytes);
         // Some clients count one octet for the end of a line.
         let text_bytes = text_bytes.saturating_add(text_bytes / 32);
-        let text_bytes = usize::try_from(text_bytes).unwrap_or(usize::MAX);
-        let reserved = text_bytes.clamp(4096, MAX_RESERVED_BYTES);
-        let mut bytes = BytesMut::with_capacity(HEADROOM_BYTES + reserved);
-        bytes.resize(HEADROOM_BYTES, 0);
-        let announced_bytes = text_bytes.saturating_add(HEADROOM_BYTES);
-        Self::Kept { bytes, max_bytes, announced_bytes }
+        let buffer = Buffer::new(usize::try_from(text_bytes).unwrap_or(usize::MAX));
+        Self::Kept { buffer, max_bytes }
     }
 
     fn push(&mut self, text: &[u8]) {
-        let Self::Kept { bytes, max_bytes, announced_bytes } = self else { return };
-        let grown = bytes.len() + text.len();
-        if (grown - HEADROOM_BYTES) as u64 > *max_bytes {
+        let Self::Kept { buffer, max_bytes } = self else { return };
+        if (buffer.len() + text.len() - HEADROOM_BYTES) as u64 > *max_bytes {
             return self.drop_for(Fault::TooLarge);
         }
-        if grown > bytes.capacity() {
-            let whole = grown.saturating_mul(TRUST).min(*announced_bytes);
-            bytes.reserve(whole.saturating_sub(bytes.len()));
-        }
-        bytes.extend_from_slice(text);
+        buffer.push(text);
     }
 
     /// Lets go of the text. The first reason stays.
@@ -73,7 +56,7 @@ impl Body {
     /// Bytes of memory in use.
     pub(super) fn held_bytes(&self) -> usize {
         match self {
-            Self::Kept { bytes, .. } => bytes.len(),
+            Self::Kept { buffer, .. } => buffer.len(),
             Self::Dropped(_) => 0,
         }
     }

@@ -4,10 +4,10 @@ use super::*;
 
 const NO_LIMIT: u64 = u64::MAX;
 
-fn text(body: &Body) -> Result<&[u8], Fault> {
+fn text(body: Body) -> Result<Vec<u8>, Fault> {
     match body {
-        Body::Kept { bytes, .. } => Ok(&bytes[HEADROOM_BYTES..]),
-        Body::Dropped(fault) => Err(*fault),
+        Body::Kept { buffer, .. } => Ok(buffer.into_whole()[HEADROOM_BYTES..].to_vec()),
+        Body::Dropped(fault) => Err(fault),
     }
 }
 
@@ -19,8 +19,8 @@ fn read_data(input: &[u8]) -> (usize, bool, Result<Vec<u8>, Fault>) {
     for byte in &input[..taken] {
         assert_eq!(pieces.read(&[*byte]).0, 1);
     }
-    let content = text(&whole.body).map(<[u8]>::to_vec);
-    assert_eq!(text(&pieces.body).map(<[u8]>::to_vec), content);
+    let content = text(whole.body);
+    assert_eq!(text(pieces.body), content);
     (taken, ended, content)
 }
 
@@ -70,32 +70,19 @@ fn what_follows_the_end_is_left() {
 fn a_body_over_the_limit_is_dropped_and_read_on() {
     let mut reader = DataReader::new(Body::new(3, Some(u64::MAX)));
     assert_eq!(reader.read(b"a\r\n"), (3, false));
-    assert_eq!(text(&reader.body), Ok(&b"a\r\n"[..]));
+    assert_eq!(reader.body.held_bytes(), HEADROOM_BYTES + 3);
     assert_eq!(reader.read(b"b"), (1, false));
-    assert_eq!(text(&reader.body), Err(Fault::TooLarge));
     assert_eq!(reader.body.held_bytes(), 0);
     assert_eq!(reader.read(b"\r\n.\r\n"), (5, true));
-}
-
-#[test]
-fn a_long_text_that_was_announced_is_seldom_moved() {
-    let mut body = Body::new(NO_LIMIT, Some(5 << 20));
-    let mut sizes = Vec::new();
-    for _ in 0..320 {
-        body.push(&[b'x'; 16 * 1024]);
-        let Body::Kept { bytes, .. } = &body else { panic!("dropped") };
-        assert!(bytes.capacity() <= TRUST * bytes.len(), "who only says so gets no memory");
-        sizes.push(bytes.capacity());
-    }
-    sizes.dedup();
-    assert_eq!(sizes.len(), 4, "{sizes:?}");
+    assert_eq!(text(reader.body), Err(Fault::TooLarge));
 }
 
 #[test]
 fn no_more_is_set_aside_than_a_message_may_have() {
     let mut body = Body::new(100_000, Some(u64::MAX));
     body.push(&[b'x'; 90_000]);
-    let Body::Kept { bytes, .. } = &body else { panic!("dropped") };
+    let Body::Kept { buffer, .. } = body else { panic!("dropped") };
+    let bytes = buffer.into_whole();
     assert!(bytes.capacity() < 2 * 100_000, "{}", bytes.capacity());
 }
 
@@ -107,7 +94,7 @@ fn chunks_keep_dots_and_sound_lines() {
             reader.read(chunk);
         }
         let body = reader.finish();
-        assert_eq!(text(&body), expected, "{chunks:?}");
+        assert_eq!(text(body), expected.map(<[u8]>::to_vec), "{chunks:?}");
     }
     check(&[b"a\r\n.\r\nb\r\n"], Ok(b"a\r\n.\r\nb\r\n"));
     check(&[b"a\r", b"\nb"], Ok(b"a\r\nb\r\n"));

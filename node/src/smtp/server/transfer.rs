@@ -69,7 +69,7 @@ impl Server {
     /// The message is here to its end: hand it over, or say why not.
     fn complete(&mut self, now: Instant, transaction: Transaction, body: Body) {
         let bytes = match body {
-            Body::Kept { bytes, .. } => bytes,
+            Body::Kept { buffer, .. } => buffer.into_whole(),
             Body::Dropped(fault) => {
                 self.send(&fault_reply(fault));
                 return self.await_command(now, Dialogue::Idle(transaction.greeting));
