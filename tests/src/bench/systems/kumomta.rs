@@ -30,7 +30,7 @@ pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running
 }
 
 /// A sync holds up the thread of its session, so there are many threads: with the default, one for two
-/// processors, it has a third of the speed. Mail for which the ready queue has no room would wait for up
+/// processors, it has half of the speed. Mail for which the ready queue has no room would wait for up
 /// to a minute, so there is room for all. Like Convoy it logs deliveries and bounces only.
 fn policy(setting: &Setting, port: u16) -> String {
     let (certificate, target) = (setting.certificate.display(), setting.target);
