@@ -2,11 +2,10 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use tokio::process::Command;
 
-use super::program::Program;
-use super::{Kind, Running, Setting};
+use super::{Running, Setting};
 use crate::programs::{free_port, run};
 use crate::shim::ALWAYS_SLOW;
 
@@ -32,14 +31,7 @@ pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running
     command.args(["--mount", "sh", "-ec", SCRIPT, "sh"]);
     command.arg(installed).arg(directory);
     let listener = ([127, 0, 0, 1], port).into();
-    let program = Program::start(command, directory, listener).await?;
-    let process = program.pid().context("Exim has ended")?;
-    Ok(Running {
-        listeners: vec![listener],
-        encrypted: Vec::new(),
-        processes: vec![process],
-        kind: Kind::Program(program),
-    })
+    Running::of_program(command, directory, listener).await
 }
 
 /// Exim's user has to reach the program, wherever it is.

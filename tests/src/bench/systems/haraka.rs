@@ -2,11 +2,10 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use tokio::process::Command;
 
-use super::program::Program;
-use super::{Kind, Running, Setting};
+use super::{Running, Setting};
 use crate::programs::{free_port, run};
 
 pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running> {
@@ -39,14 +38,7 @@ pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running
     let mut command = Command::new("node");
     command.arg(package.join("bin/haraka")).arg("-c").arg(directory);
     let listener = ([127, 0, 0, 1], port).into();
-    let program = Program::start(command, directory, listener).await?;
-    let process = program.pid().context("Haraka has ended")?;
-    Ok(Running {
-        listeners: vec![listener],
-        encrypted: Vec::new(),
-        processes: vec![process],
-        kind: Kind::Program(program),
-    })
+    Running::of_program(command, directory, listener).await
 }
 
 /// Takes mail from everybody and sends all of it to the target.

@@ -2,11 +2,10 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use tokio::process::Command;
 
-use super::program::Program;
-use super::{Kind, Running, Setting};
+use super::{Running, Setting};
 use crate::programs::free_port;
 
 pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running> {
@@ -19,14 +18,7 @@ pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running
         command.args(["--user", "root"]);
     }
     let listener = ([127, 0, 0, 1], port).into();
-    let program = Program::start(command, directory, listener).await?;
-    let process = program.pid().context("KumoMTA has ended")?;
-    Ok(Running {
-        listeners: vec![listener],
-        encrypted: Vec::new(),
-        processes: vec![process],
-        kind: Kind::Program(program),
-    })
+    Running::of_program(command, directory, listener).await
 }
 
 /// A sync holds up the thread of its session, so there are many threads: with the default, one for two

@@ -11,8 +11,9 @@ mod program;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use program::Program;
+use tokio::process::Command;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
@@ -160,6 +161,18 @@ impl System {
 }
 
 impl Running {
+    /// Starts a server that stays in the foreground and has one listener.
+    async fn of_program(command: Command, directory: &Path, listener: SocketAddr) -> Result<Self> {
+        let program = Program::start(command, directory, listener).await?;
+        let process = program.pid().context("the server has ended")?;
+        Ok(Self {
+            listeners: vec![listener],
+            encrypted: Vec::new(),
+            processes: vec![process],
+            kind: Kind::Program(program),
+        })
+    }
+
     /// Ends it in an orderly way.
     ///
     /// # Errors
