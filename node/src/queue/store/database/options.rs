@@ -9,10 +9,10 @@ use crate::queue::machine::Table;
 const WAL_BYTES: u64 = 128 << 20;
 /// Table files of bodies, which hold little more than where the bytes are, before they are made one.
 const BODY_TABLES: i32 = 12;
-/// The level that new table files are merged with, in families that [grow](grows).
-const FIRST_LEVEL_BYTES: u64 = 8 << 20;
-/// Their longest table files.
+/// The longest table files of families that [grow](first_level_bytes).
 const TABLE_BYTES: u64 = 16 << 20;
+/// Seconds before one of them is written again only because nothing lies below it. Most are gone by then.
+const AT_THE_BOTTOM_S: u32 = 3600;
 
 pub(super) fn database_options() -> Options {
     let mut options = Options::default();
@@ -39,8 +39,8 @@ pub(super) fn family_options(family: Family, sizes: &Sizes, cache: &Cache) -> Op
         Family::Body | Family::Log => appended(),
         Family::Meta | Family::Table(_) => Options::default(),
     };
-    if grows(family) {
-        options = compacted_in_place(&options);
+    if let Some(bytes) = first_level_bytes(family) {
+        options = compacted_in_place(&options, bytes);
     }
     options.set_compression_type(DBCompressionType::Lz4);
     let mut blocks = BlockBasedOptions::default();
@@ -80,12 +80,13 @@ pub(super) fn family_options(family: Family, sizes: &Sizes, cache: &Cache) -> Op
     options
 }
 
-/// Does it have rows for each message, which stay for minutes or days?
-const fn grows(family: Family) -> bool {
+/// For families with rows for each message, which stay for minutes or days: the level that their new table
+/// files are merged with. A merge costs by the row, and each of these has room for 50,000 to 100,000.
+const fn first_level_bytes(family: Family) -> Option<u64> {
     match family {
-        Family::Body => true,
-        Family::Table(Table::Message | Table::Recipient | Table::Due | Table::Token) => true,
-        Family::Meta | Family::Log | Family::Table(Table::State | Table::Outbox) => false,
+        Family::Body | Family::Table(Table::Message | Table::Token) => Some(2 << 20),
+        Family::Table(Table::Recipient | Table::Due) => Some(512 << 10),
+        Family::Meta | Family::Log | Family::Table(Table::State | Table::Outbox) => None,
     }
 }
 
@@ -93,12 +94,13 @@ const fn grows(family: Family) -> bool {
 /// would be written again for every few of these files, until they are 256 MiB: that is millions of them. So
 /// new files are merged with a small level only, and cut there by group. The pieces then overlap nothing, and
 /// move down without being read.
-fn compacted_in_place(options: &Options) -> Options {
+fn compacted_in_place(options: &Options, first_level_bytes: u64) -> Options {
     // Group, epoch and, of tokens, the kind of row.
     let cut = "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=7}";
+    let text = format!("{cut};bottommost_file_compaction_delay={AT_THE_BOTTOM_S}");
     let mut options =
-        options.clone().get_options_from_string(cut).expect("RocksDB has this option");
-    options.set_max_bytes_for_level_base(FIRST_LEVEL_BYTES);
+        options.clone().get_options_from_string(text).expect("RocksDB has these options");
+    options.set_max_bytes_for_level_base(first_level_bytes);
     options.set_target_file_size_base(TABLE_BYTES);
     options
 }
