@@ -438,11 +438,17 @@ async fn a_domain_without_exchangers_that_does_not_answer_is_given_up_sooner() {
     site.queue.look(|state| assert_eq!((state.messages.len(), state.reports.len()), (1, 1)));
 }
 
-#[actix_rt::test]
-async fn a_long_queue_that_cannot_be_reached_is_not_gone_through_at_each_retry() {
-    const PAGES: u32 = 40;
+const PAGES: u32 = 40;
+
+/// Pages that are read of a long queue with young mail until each of four tries has failed. The oldest
+/// message of its partition has this age, and waits in another queue.
+async fn reads_of_a_blocked_queue(oldest_s: u64) -> Vec<u32> {
     let port = closed_port().await;
-    let site = Site::start(&format!("<domain *>\n smtp-hosts [127.0.0.1]:{port}\n</domain>\n"));
+    let site = Site::start(&format!(
+        "<domain *>\n smtp-hosts [127.0.0.1]:{port}\n bounce-after 1h\n</domain>\n"
+    ));
+    let oldest = site.queue.submit(Message { age_s: oldest_s, ..to(&["a@other.example"]) });
+    site.queue.put_off(oldest, Timestamp::now() + Duration::from_secs(3600));
     for age_s in (0..u64::from(PAGES)).rev() {
         site.queue.submit(Message { age_s, ..to(&["a@x.example"; 512]) });
     }
@@ -452,7 +458,19 @@ async fn a_long_queue_that_cannot_be_reached_is_not_gone_through_at_each_retry()
         reads.push(*site.queue.reads.lock());
         site.delivery.wake("x.example".parse().unwrap());
     }
+    reads
+}
+
+#[actix_rt::test]
+async fn a_long_queue_that_cannot_be_reached_is_not_gone_through_at_each_retry() {
+    let reads = reads_of_a_blocked_queue(7200).await;
     assert!(reads[1] >= PAGES && reads[3] - reads[1] < PAGES, "{reads:?}");
+}
+
+#[actix_rt::test]
+async fn it_is_not_gone_through_at_all_while_its_partition_has_nothing_old() {
+    let reads = reads_of_a_blocked_queue(60).await;
+    assert!(reads[3] < PAGES, "{reads:?}");
 }
 
 #[actix_rt::test]

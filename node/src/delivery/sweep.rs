@@ -2,7 +2,8 @@
 //! waited too long or all of them, or moves them to other virtual MTAs.
 //!
 //! A queue of a million messages is not loaded to find the few old ones: messages of a partition
-//! are stored in the order in which they came, so behind a young one there is nothing old.
+//! are stored in the order in which they came, so behind a young one there is nothing old. And
+//! where the first message of the partition is young, the queue is not read on at all.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +28,8 @@ const AT_ONCE: usize = 16;
 /// Each young recipient that was passed by puts the next look for old ones off by so much, which is some
 /// hundred times what passing it took. A queue costs no more then for being long.
 const PAUSE_PER_ROW: Duration = Duration::from_micros(250);
+/// The same for a message that had to be loaded to find it young.
+const PAUSE_PER_MESSAGE: Duration = Duration::from_millis(3);
 
 /// What to do with a queue.
 pub(crate) struct Sweep {
@@ -139,15 +142,26 @@ impl Sweep {
                 Fate::Young(index) => Some(*index),
                 Fate::Done | Fate::Left => None,
             });
-            young_from = young.fold(young_from, u64::min);
+            swept.pause += young.clone().map(|_| PAUSE_PER_MESSAGE).sum::<Duration>();
+            let before = young_from;
+            young_from = young.fold(before, u64::min);
             swept.done += of_page;
             if !full || self.env.is_stopping() {
+                return;
+            }
+            if young_from < before && self.is_all_young(group).await {
                 return;
             }
             // What was done is not there any more; what was not is passed by.
             let stuck = of_page == 0 && last.at == from;
             from = if stuck { Timestamp(last.at.0 + 1) } else { last.at };
         }
+    }
+
+    async fn is_all_young(&self, group: GroupId) -> bool {
+        let Deed::Bounce { after, .. } = self.deed else { return false };
+        let first = self.env.work.first_received(group).await;
+        first.is_none_or(|received_at| received_at + after > Timestamp::now())
     }
 
     async fn page(&self, term: u64, due: Vec<Due>, young_from: u64) -> Vec<Fate> {

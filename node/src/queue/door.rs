@@ -85,6 +85,9 @@ pub trait Work: Send + Sync + 'static {
         limit: usize,
     ) -> BoxFuture<'_, (Vec<Due>, Option<Timestamp>)>;
 
+    /// When the oldest message of a partition was received, in whichever queue it waits.
+    fn first_received(&self, group: GroupId) -> BoxFuture<'_, Option<Timestamp>>;
+
     /// Loads a message without its bytes; `None` when it is finished.
     fn load(&self, locator: Locator) -> BoxFuture<'_, Option<Stored>>;
 

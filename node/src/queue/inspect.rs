@@ -147,7 +147,7 @@ impl Queue {
     /// When the oldest message of a partition was received. To step over rows that were removed takes
     /// long after a busy day, so it is remembered where the open ones begin: entries before that bring
     /// no new ones.
-    async fn first(&self, group: GroupId) -> Option<Timestamp> {
+    pub(super) async fn first(&self, group: GroupId) -> Option<Timestamp> {
         let member = self.members.get(&group)?;
         let applied = member.group.figures().applied;
         let from = member.open_from.load(Ordering::Relaxed);

@@ -108,6 +108,10 @@ impl Work for Queue {
         })
     }
 
+    fn first_received(&self, group: GroupId) -> BoxFuture<'_, Option<Timestamp>> {
+        Box::pin(self.first(group))
+    }
+
     fn load(&self, locator: Locator) -> BoxFuture<'_, Option<Stored>> {
         Box::pin(self.read(locator.group, move |state| state.message(locator)))
     }
