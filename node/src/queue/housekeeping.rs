@@ -1,5 +1,5 @@
-//! What the queue does from time to time: looks how full the store is, lets tokens expire, and
-//! purges logs that grew too long.
+//! What the queue does from time to time: looks how full the store is, lets tokens expire, purges
+//! logs that grew too long, and gives back the room of finished messages.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -17,6 +17,7 @@ use super::room::endangering;
 use super::standing::Space;
 use super::store::StoreError;
 use super::store::database::Database;
+use super::store::reader::Reader;
 use crate::clock::{Timestamp, monotonic};
 use crate::id::GroupId;
 
@@ -29,6 +30,8 @@ const EXPIRE_EVERY: Duration = Duration::from_secs(60);
 const EXPIRE_STEP: usize = 500;
 /// Between looks at the length of the logs, unless they grow fast.
 const BOUND_EVERY: Duration = Duration::from_secs(1);
+/// Between looks at how many of the bodies in files are finished.
+const DROP_EVERY: Duration = Duration::from_secs(20);
 /// On a full disk much more is done, so that it is done less often.
 const RECLAIM_PAUSE: Duration = Duration::from_secs(9);
 /// How long a message's id is remembered at least, so that it is not stored twice, and how long a piece
@@ -175,6 +178,22 @@ pub(super) fn bound_logs(queue: Weak<Queue>, grown: Arc<Notify>) -> JoinHandle<(
             if matches!(*queue.pressure.borrow(), Pressure::DiskFull { .. }) {
                 drop(queue);
                 tokio::time::sleep(RECLAIM_PAUSE).await;
+            }
+        }
+    })
+}
+
+/// Gives back the room that a backlog had on the disk.
+pub(super) fn drop_finished(reader: Reader) -> JoinHandle<()> {
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(DROP_EVERY).await;
+            match reader.read(|database| database.drop_finished()).await {
+                Ok(()) => {}
+                Err(StoreError::Closed) => return,
+                Err(error) => {
+                    tracing::warn!("Finished messages may keep their room on the disk: {error}.");
+                }
             }
         }
     })

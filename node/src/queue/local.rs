@@ -267,6 +267,7 @@ impl Queue {
             watching,
             housekeeping::expire(Arc::downgrade(self)),
             housekeeping::bound_logs(Arc::downgrade(self), self.threads.committer.grown()),
+            housekeeping::drop_finished(self.reader.clone()),
             membership::follow_addresses(self),
             pace::keep(Arc::clone(&self.groups), timing),
             leaders::follow(self),

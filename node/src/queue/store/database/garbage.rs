@@ -1,9 +1,14 @@
-//! When bodies that are needed are moved out of old files, so that these can go.
+//! When finished bodies give their room on the disk back.
 //!
-//! A blob file goes by itself when all its bodies are finished. A few that wait keep it, unless
-//! compactions collect garbage. But then each of them copies the older half of all bodies, whether there
-//! is garbage among them or not: a backlog would be written again and again while it grows. So they
-//! collect only while that frees more than it copies, or much of what the disk has left.
+//! A blob file goes when a compaction has found all its bodies finished. New mail brings compactions;
+//! after a backlog there may be none, so one is made when half of the bodies in files are finished.
+//!
+//! A few bodies that wait keep their file, unless compactions collect garbage. But then each of them
+//! copies the older half of all bodies, whether there is garbage among them or not: a backlog would be
+//! written again and again while it grows. So they collect only while that frees more than it copies, or
+//! much of what the disk has left.
+
+use rocksdb::{BottommostLevelCompaction, CompactOptions};
 
 use super::{Database, Family};
 use crate::queue::store::StoreError;
@@ -23,11 +28,42 @@ impl Database {
         let all = self.of_bodies("rocksdb.live-blob-file-size")?;
         let garbage = self.of_bodies("rocksdb.live-blob-file-garbage-size")?;
         let needed = all.saturating_sub(garbage);
-        self.collect(pays(garbage, needed, free_bytes.saturating_sub(self.unwritten_bytes())))
+        let yes = pays(garbage, needed, free_bytes.saturating_sub(self.unwritten_bytes()));
+        // While finished bodies are dropped, that is left to the next look.
+        self.collects.try_lock().map_or(Ok(()), |mut collects| self.collect(&mut collects, yes))
     }
 
-    fn collect(&self, yes: bool) -> Result<(), StoreError> {
-        let mut collects = self.collects.lock();
+    /// Lets the files of finished bodies go, if those are half of all. That takes about a second for each
+    /// million bodies. None is copied: a node that stops would have to wait for it.
+    pub(crate) fn drop_finished(&self) -> Result<(), StoreError> {
+        if self.of_bodies("rocksdb.live-blob-file-size")? >= WORTH_BYTES
+            && self.is_half_finished()?
+        {
+            let mut collects = self.collects.lock();
+            self.collect(&mut collects, false)?;
+            self.compact_bodies();
+        }
+        Ok(())
+    }
+
+    fn is_half_finished(&self) -> Result<bool, StoreError> {
+        let mut files = self.db.live_files().map_err(StoreError::database("asking for files"))?;
+        files.retain(|file| file.column_family_name == Family::Body.name());
+        let rows: u64 = files.iter().map(|file| file.num_entries).sum();
+        let removals: u64 = files.iter().map(|file| file.num_deletions).sum();
+        let finished = removals + self.of_bodies("rocksdb.num-deletes-active-mem-table")?;
+        Ok(2 * finished >= rows.saturating_sub(removals))
+    }
+
+    /// Afterwards no removal is left that would be counted again.
+    fn compact_bodies(&self) {
+        let mut options = CompactOptions::default();
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        let (family, all) = (self.family(Family::Body), None::<&[u8]>);
+        self.db.compact_range_cf_opt(family, all, all, &options);
+    }
+
+    fn collect(&self, collects: &mut bool, yes: bool) -> Result<(), StoreError> {
         if *collects != yes {
             let options = [("enable_blob_garbage_collection", if yes { "true" } else { "false" })];
             let set = self.db.set_options_cf(self.family(Family::Body), &options);
@@ -48,18 +84,17 @@ mod tests {
     use std::collections::BTreeSet;
     use std::ffi::OsString;
 
-    use rocksdb::{BottommostLevelCompaction, CompactOptions};
-
     use super::*;
     use crate::queue::store::database::Sizes;
 
     /// The blob files after a look and a compaction.
     fn compacted(database: &Database, free_bytes: u64) -> BTreeSet<OsString> {
         database.look_at_garbage(free_bytes).unwrap();
-        let mut options = CompactOptions::default();
-        options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
-        let (family, all) = (database.family(Family::Body), None::<&[u8]>);
-        database.db.compact_range_cf_opt(family, all, all, &options);
+        database.compact_bodies();
+        blob_files(database)
+    }
+
+    fn blob_files(database: &Database) -> BTreeSet<OsString> {
         let names = database.db.path().read_dir().unwrap().map(|file| file.unwrap().file_name());
         names.filter(|name| name.as_encoded_bytes().ends_with(b".blob")).collect()
     }
@@ -75,6 +110,27 @@ mod tests {
         ] {
             let found = pays(garbage << 30, needed << 30, free << 30);
             assert_eq!(found, expected, "{garbage} {needed} {free}");
+        }
+    }
+
+    #[test]
+    fn files_of_a_backlog_go_without_new_mail() {
+        let dir = tempfile::tempdir().unwrap();
+        let database = Database::open(dir.path(), &Sizes::default()).unwrap();
+        let body = vec![7; 1 << 20];
+        for file in 0..4 {
+            let mut batch = database.batch();
+            (0..20).for_each(|n| batch.put(Family::Body, &[file, n], &body));
+            database.write(batch, false).unwrap();
+            database.write_buffers().unwrap();
+        }
+        let all = blob_files(&database);
+        for (finished, left) in [(0, 4), (1, 2), (2, 1)] {
+            let mut batch = database.batch();
+            (0..20).for_each(|n| batch.delete(Family::Body, &[finished, n]));
+            database.write(batch, false).unwrap();
+            database.drop_finished().unwrap();
+            assert!(blob_files(&database).iter().eq(all.iter().skip(4 - left)), "{finished}");
         }
     }
 
