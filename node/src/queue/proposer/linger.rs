@@ -14,22 +14,21 @@ use tokio::sync::Notify;
 use tokio::time::timeout_at;
 
 use crate::clock::{Instant, monotonic};
+use crate::queue::distrust::Distrust;
 
 /// While commits are quicker, processors would only be idle: they have work for the time of one.
 const WORTH: Duration = Duration::from_micros(1500);
-/// Clients are waited for as long as a commit takes, and this. With much more, sessions that have time to
-/// spare would be gathered, too, and look like those that have none.
+/// Clients are waited for as long as a commit takes, and this: busy processors need that to serve them all.
 const WAY_BACK: Duration = Duration::from_millis(3);
-/// But no longer than this.
+/// From here on it is the time of a commit alone. With more, sessions that have time to spare would all be
+/// gathered, too, and then look like those that have none: nobody is left to come late.
+const ENOUGH: Duration = Duration::from_millis(6);
+/// No wait is longer.
 const LONGEST: Duration = Duration::from_millis(20);
 /// One client of so many is not waited for: some always have something else to do.
 const STRAGGLERS: usize = 8;
 /// A wait was in vain if more than one message for so many has missed the entry.
 const LATE: usize = 4;
-/// After each wait in vain, so many times more entries go at once than after the one before.
-const DISTRUST: u32 = 4;
-/// Entries that go at once before there is another try, at most.
-const PAUSE_MAX: u32 = 256;
 
 /// What a proposer knows of its clients.
 #[derive(Default)]
@@ -79,17 +78,14 @@ struct Clients {
     state: State,
     /// How long the last commit took.
     took: Duration,
-    /// Entries that still go at once.
-    pause: u32,
-    /// How many will after the next wait in vain.
-    next_pause: u32,
+    distrust: Distrust,
 }
 
 impl Clients {
     fn answered(&mut self, now: Instant, clients: usize, took: Duration) {
         match self.state {
-            State::Gathered { late } if late * LATE > clients => self.in_vain(),
-            State::Gathered { .. } => self.next_pause /= 2,
+            State::Gathered { late } if late * LATE > clients => self.distrust.in_vain(),
+            State::Gathered { .. } => self.distrust.paid(),
             State::Idle | State::Away { .. } => {}
         }
         // One slow commit says nothing of the next one.
@@ -97,7 +93,7 @@ impl Clients {
         self.state = if usual < WORTH {
             State::Idle
         } else {
-            let until = now + (usual + WAY_BACK).min(LONGEST);
+            let until = now + (usual + WAY_BACK).min(ENOUGH).max(usual).min(LONGEST);
             State::Away { clients: clients - clients / STRAGGLERS, until }
         };
     }
@@ -121,11 +117,7 @@ impl Clients {
     fn wait(&mut self, now: Instant, room: usize) -> Option<Instant> {
         let State::Away { clients, until } = std::mem::take(&mut self.state) else { return None };
         // Where the entry will be full, others have to wait anyway.
-        if clients == 0 || clients > room || until <= now {
-            return None;
-        }
-        if self.pause > 0 {
-            self.pause -= 1;
+        if clients == 0 || clients > room || until <= now || !self.distrust.allows() {
             return None;
         }
         self.state = State::Away { clients, until };
@@ -135,14 +127,9 @@ impl Clients {
     fn waited(&mut self) {
         match std::mem::take(&mut self.state) {
             State::Away { clients: 0, .. } => self.state = State::Gathered { late: 0 },
-            State::Away { .. } => self.in_vain(),
+            State::Away { .. } => self.distrust.in_vain(),
             State::Idle | State::Gathered { .. } => {}
         }
-    }
-
-    fn in_vain(&mut self) {
-        self.pause = self.next_pause;
-        self.next_pause = (self.next_pause.max(1) * DISTRUST).min(PAUSE_MAX);
     }
 }
 

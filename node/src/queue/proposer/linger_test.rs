@@ -17,6 +17,8 @@ enum Source {
     Sessions(u32, Duration),
     /// One message after another, so far apart.
     Paced(Duration),
+    /// The same over so many sessions.
+    PacedSessions(u32, Duration),
 }
 
 /// Of each of some thousand messages, how long it took until its answer; sorted.
@@ -24,11 +26,13 @@ fn answers(source: Source, commit: Duration, lingers: bool) -> Vec<Duration> {
     const MESSAGES: u32 = 20_000;
     let (mut now, mut clients) = (monotonic(), Clients::default());
     let (count, apart) = match source {
-        Source::Sessions(count, _) => (count, commit / count),
+        Source::Sessions(count, _) | Source::PacedSessions(count, _) => (count, commit / count),
         Source::Paced(apart) => (MESSAGES + 1000, apart),
     };
     let mut coming: BTreeSet<_> = (0..count).map(|n| (now + apart * n, n)).collect();
     let (mut waiting, mut times) = (Vec::new(), Vec::new());
+    // Sessions that share a pace have something to catch up with.
+    let mut due = now.checked_sub(100 * MS).unwrap();
     // Lets the next message come, unless that is after `until`.
     let next = |coming: &mut BTreeSet<(Instant, u32)>, until| {
         if coming.first()?.0 <= until { coming.pop_first() } else { None }
@@ -59,9 +63,15 @@ fn answers(source: Source, commit: Duration, lingers: bool) -> Vec<Duration> {
         clients.answered(now, entry.len(), commit);
         for (came, number) in entry {
             times.push(now - came);
-            if let Source::Sessions(_, way) = source {
-                coming.insert((now + way, number));
-            }
+            let again = match source {
+                Source::Sessions(_, way) => now + way,
+                Source::PacedSessions(_, apart) => {
+                    due += apart;
+                    due.max(now + MS)
+                }
+                Source::Paced(_) => continue,
+            };
+            coming.insert((again, number));
         }
     }
     times.sort();
@@ -97,10 +107,19 @@ fn neither_are_sessions_that_have_time_to_spare() {
 }
 
 #[test]
+fn neither_are_sessions_that_share_a_pace() {
+    for micros in [640, 680, 720, 800] {
+        let source = Source::PacedSessions(20, Duration::from_micros(micros));
+        let median = |lingers| answers(source, 5 * MS, lingers)[10_000];
+        assert!(median(true) < median(false) + MS / 2, "{micros}");
+    }
+}
+
+#[test]
 fn one_slow_commit_and_a_full_entry_are_no_reason_to_wait() {
     let (now, mut clients) = (monotonic(), Clients::default());
     for (took, room, expected) in
-        [(900, ROOM, None), (5, ROOM, Some(8)), (900, 3, None), (900, ROOM, Some(20))]
+        [(900, ROOM, None), (5, ROOM, Some(6)), (900, 3, None), (900, ROOM, Some(20))]
     {
         clients.answered(now, 4, took * MS);
         assert_eq!(clients.wait(now, room), expected.map(|ms| now + ms * MS), "{took} {room}");

@@ -2,7 +2,10 @@
 //!
 //! It takes all that waits, of all groups, into one batch, in the order in which it was sent, and
 //! syncs once: the sync is the timer that makes batches. When a write fails, nobody knows what is
-//! on the disk, so nothing is written after that.
+//! on the disk, so nothing is written after that. Where syncs are slow, a batch may wait for the
+//! [`regulars`].
+
+mod regulars;
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -13,9 +16,11 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::Notify;
 
+use self::regulars::Regulars;
 use super::database::{Batch, Database, Family};
 use super::entry::{LogEntry, LogId};
 use super::{FatalHook, PanicGuard, StoreError, keys};
+use crate::clock::monotonic;
 use crate::id::GroupId;
 use crate::queue::machine::BodyPart;
 
@@ -45,6 +50,11 @@ pub(crate) enum Write {
 }
 
 impl Write {
+    fn has_mail(&self) -> bool {
+        let Self::Append(entries) = self else { return false };
+        entries.iter().any(|entry| !entry.bodies().is_empty())
+    }
+
     /// Bytes that it adds to a batch, roughly.
     fn size_bytes(&self) -> usize {
         const SMALL: usize = 64;
@@ -152,6 +162,7 @@ fn run<'a>(
     let _guard = PanicGuard { what: "the committer thread", fatal: fatal.clone() };
     let mut failed = false;
     let mut stopping = false;
+    let mut regulars = Regulars::default();
     while !stopping {
         let Ok(first) = rx.recv() else { return };
         let (mut ops, mut size) = (Vec::new(), 0);
@@ -161,16 +172,21 @@ fn run<'a>(
                 Order::Stop => stopping = true,
                 Order::Op(op) => {
                     size += op.write.size_bytes();
+                    regulars.came(op.group);
                     ops.push(op);
                     if ops.len() < BATCH_WRITES && size < BATCH_BYTES {
-                        next = rx.try_recv().ok();
+                        let soon = || rx.recv_timeout(regulars.wait(monotonic())?).ok();
+                        next = rx.try_recv().ok().or_else(soon);
                     }
                 }
             }
         }
         let mut batch = database.batch_of(size);
         ops.iter().for_each(|op| stage(&mut batch, op.group, &op.write));
+        let began = monotonic();
         let result = if failed { Err(StoreError::Failed) } else { write(batch) };
+        let (now, mail) = (monotonic(), ops.iter().filter(|op| op.write.has_mail()));
+        regulars.synced(now, now - began, mail.map(|op| op.group));
         if let Err(error) = &result {
             failed = true;
             fatal.report(&error.to_string());
