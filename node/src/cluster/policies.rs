@@ -123,7 +123,9 @@ impl Policies {
         }
         let known = self.known(domain);
         let most = if known.is_some() { RECORD_KNOWN_MAX } else { RECORD_MAX };
-        match (self.announced(domain, most).await, known) {
+        let announced = self.announced(domain, most).await;
+        // Somebody else's fetch may have ended meanwhile.
+        match (announced, known.or_else(|| self.known(domain))) {
             (Some(Announced::Version(id)), Some(known)) if known.id == id => {
                 StsAnswer::Policy(known)
             }
