@@ -88,7 +88,9 @@ impl Postfix {
              {settings}\n"
         );
         std::fs::write(config.join("main.cf"), main)?;
-        std::fs::write(config.join("master.cf"), format!("{MASTER}{services}\n"))?;
+        // Services begin to listen in this order, so the last one shows that all do.
+        let master = format!("{MASTER}{services}\nready unix - - n - - discard\n");
+        std::fs::write(config.join("master.cf"), master)?;
         run("chown", &["postfix", &format!("{here}/data")]).await?;
         // Postfix walks into its queue as its own user.
         run("chmod", &["755", &directory.display().to_string()]).await?;
@@ -101,8 +103,8 @@ impl Postfix {
             .spawn()
             .context("cannot start postfix: `make test` installs it")?;
         let postfix = Self { directory: config, child };
-        let queue = postfix.directory.join("queue/public/pickup");
-        eventually("postfix", async || queue.exists().then_some(()))
+        let ready = postfix.directory.join("queue/private/ready");
+        eventually("postfix", async || ready.exists().then_some(()))
             .await
             .with_context(|| postfix.log())?;
         Ok(postfix)
