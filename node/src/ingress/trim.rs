@@ -21,7 +21,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 pub(super) async fn watch(shared: Arc<Shared>) {
     loop {
         shared.admission.crowded().await;
-        let near = shared.config.load().server.max_bytes_in_flight / 16 * 13;
+        let near = shared.config.load().server.max_bytes_in_flight / 16 * 11;
         let look = move || {
             if resident_bytes().is_some_and(|used| used > near) {
                 trim();
