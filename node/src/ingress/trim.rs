@@ -22,26 +22,29 @@ pub(super) async fn watch(shared: Arc<Shared>) {
     loop {
         shared.admission.crowded().await;
         let near = shared.config.load().server.max_bytes_in_flight / 16 * 11;
-        let look = move || {
-            if resident_bytes().is_some_and(|used| used > near) {
-                trim();
-            }
-        };
-        // It fails only when the node stops.
-        let _ = spawn_blocking(look).await;
+        let look = move || resident_bytes().is_none_or(|used| used <= near) || trim();
+        // The task fails only when the node stops.
+        if matches!(spawn_blocking(look).await, Ok(false)) {
+            tracing::warn!("Freed memory cannot be given back early; the node may take more.");
+            return;
+        }
         sleep(LOOK_EVERY).await;
     }
 }
 
 /// An arena that is told to keep free pages for no time lets go of those that it has (jemalloc(3),
-/// `arena.<i>.dirty_decay_ms`); `arena.<i>.purge` cannot be called from safe code. Blocks.
-fn trim() {
+/// `arena.<i>.dirty_decay_ms`); `arena.<i>.purge` cannot be called from safe code. False when no arena has
+/// done so. Blocks.
+fn trim() -> bool {
+    let mut has_worked = false;
     for arena in 0..arenas::narenas::read().unwrap_or_default() {
         let name = format!("arena.{arena}.dirty_decay_ms\0");
         let decay = name.name();
         // An arena that no thread has used yet has no such setting.
-        let _ = decay.read().and_then(|ms: isize| decay.write(0_isize).and(decay.write(ms)));
+        let told = decay.read().and_then(|ms: isize| decay.write(0_isize).and(decay.write(ms)));
+        has_worked |= told.is_ok();
     }
+    has_worked
 }
 
 #[cfg(test)]
@@ -56,7 +59,7 @@ mod tests {
         let kept_for = decay();
         drop(black_box(vec![vec![1_u8; 64 << 10]; 2048]));
         let before = resident_bytes().unwrap();
-        trim();
+        assert!(trim());
         let after = resident_bytes().unwrap();
         assert!(after + (64 << 20) < before, "{before} bytes, then {after}");
         assert_eq!(decay(), kept_for);
