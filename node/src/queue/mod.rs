@@ -12,6 +12,7 @@ pub mod audit;
 pub mod cluster;
 pub mod codec;
 mod command;
+pub mod damage;
 mod distrust;
 pub mod door;
 mod doubt;
