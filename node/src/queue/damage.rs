@@ -130,7 +130,8 @@ impl DamageLog {
 
     fn end(&self, path: &Path, repair: Repair) -> bool {
         let mut records = self.0.lock();
-        let is_pending = |known: &&mut Damage| known.path == path && known.repair == Repair::Pending;
+        let is_pending =
+            |known: &&mut Damage| known.path == path && known.repair == Repair::Pending;
         let Some(known) = records.iter_mut().find(is_pending) else { return false };
         (known.repair, known.changed_at) = (repair, Timestamp::now());
         true

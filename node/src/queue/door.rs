@@ -12,8 +12,9 @@ use super::cluster::tls::TlsDay;
 use super::cluster::warm_up::WarmUp;
 use super::cluster::{Change, Changed, Cluster, Configuration, Placement};
 use super::model::{
-    Accepted, Due, FinalDot, GroupFigures, Moved, Oldest, Operation, OutboxPosition, OutboxRow,
-    Pressure, QueueFigures, Report, Stored, Submission, SubmitError, Switches, Wake, Whole,
+    Accepted, BodyFault, Due, FinalDot, GroupFigures, Moved, Oldest, Operation, OutboxPosition,
+    OutboxRow, Pressure, QueueFigures, Report, Stored, Submission, SubmitError, Switches, Wake,
+    Whole,
 };
 use super::switch::{SwitchChange, Switched};
 use crate::clock::Timestamp;
@@ -97,6 +98,12 @@ pub trait Work: Send + Sync + 'static {
     /// Loads a message, with its bytes if they are in memory or no more than `max_bytes`; `None` when it
     /// is finished.
     fn whole(&self, locator: Locator, max_bytes: u64) -> BoxFuture<'_, Option<Whole>>;
+
+    /// Why [`Work::body`] or [`Work::whole`] just returned no bytes for a message that is still
+    /// queued. `None` when no damage to its body is known.
+    fn body_fault(&self, _locator: Locator) -> Option<BodyFault> {
+        None
+    }
 
     /// May this node still send for `group` in `term`: it leads, and the quorum lease has not run
     /// out? Asked before `MAIL FROM` and before the final dot.

@@ -176,8 +176,17 @@ pub struct Stored {
 pub struct Whole {
     /// Its envelope and open recipients.
     pub stored: Stored,
-    /// Its bytes; none when they are more than were asked for.
+    /// Its bytes; none when they are more than were asked for, or have a [`BodyFault`].
     pub body: Option<Bytes>,
+}
+
+/// Why the body of a queued message cannot be read on this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BodyFault {
+    /// The local copy is damaged, and another replica may still have a good one.
+    Unavailable,
+    /// No good copy exists.
+    Lost,
 }
 
 /// What an attempt did to one message.
