@@ -39,6 +39,11 @@ struct Arguments {
     #[arg(long, conflicts_with_all = ["check_config", "split_config"])]
     others_are_lost: bool,
 
+    /// Recover what can be read of a damaged store, keep a copy of it, report the losses, and exit.
+    /// The node must not run. A member of a cluster needs no salvage: it repairs itself.
+    #[arg(long, conflicts_with_all = ["check_config", "split_config"])]
+    salvage: bool,
+
     /// Check a configuration and the files it names, show every error, and exit.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "list_ciphers", "describe",
         "manual", "split_config"])]
@@ -77,6 +82,7 @@ const EXAMPLES: &str = "Examples:
   mtad --split-config /etc/pmta/config --out /etc/convoy
   mtad --config /etc/convoy/config
   mtad --config /etc/convoy/config --join mx1.example.com:2526 --token cj1-...
+  mtad --config /etc/convoy/config --salvage
   mtad --describe require-starttls
   mtad --list-ciphers 'HIGH:!ADH:@STRENGTH'
 
@@ -112,6 +118,8 @@ pub(crate) fn main() -> ExitCode {
         Ok(describe(&name))
     } else if let Some(page) = arguments.manual {
         print_manual(page)
+    } else if arguments.salvage {
+        runtime::salvage(&arguments.config, arguments.others_are_lost)
     } else if arguments.others_are_lost {
         runtime::survive(&arguments.config)
     } else {

@@ -166,6 +166,7 @@ struct Node {
 
 pub(super) fn sizes() -> Sizes {
     Sizes {
+        max_open_files: -1,
         body_buffer_bytes: 1 << 20,
         log_buffer_bytes: 1 << 20,
         cache_bytes: 1 << 20,

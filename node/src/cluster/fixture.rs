@@ -210,6 +210,11 @@ impl World {
         NodeId(number)
     }
 
+    /// The directory of a node's store.
+    pub(super) fn store(&self, node: NodeId) -> std::path::PathBuf {
+        self.dir.path().join(node.to_string())
+    }
+
     fn options(&self, node: NodeId, peers: Arc<Transport>) -> QueueOptions {
         QueueOptions {
             node,
@@ -218,7 +223,7 @@ impl World {
             sizes: Sizes { log_bytes: 4 << 20, ..testing::SIZES },
             timing: TIMING,
             commit_timeout: Duration::from_secs(20),
-            ..testing::options(&self.dir.path().join(node.to_string()), self.partitions)
+            ..testing::options(&self.store(node), self.partitions)
         }
     }
 
@@ -235,6 +240,9 @@ impl World {
         self.addresses.insert(node, listener.local_addr().unwrap().to_string());
         let dial = NetDial { net: Arc::clone(&self.net), from: node };
         let peers = Transport::new(Arc::new(dial));
+        if queue::repair::rebuild::is_rebuilding(&self.store(node)) {
+            queue::raft::Peers::learn(&*peers, &self.addresses);
+        }
         let queue = Queue::open(self.options(node, peers.clone())).await.unwrap();
         let (meta, work) = (queue.clone(), queue.clone());
         let limits = Surroundings { meta, work, peers, partitions: self.partitions };

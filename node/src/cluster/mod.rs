@@ -47,3 +47,5 @@ mod accept_test;
 mod cluster_test;
 #[cfg(test)]
 pub(crate) mod fixture;
+#[cfg(test)]
+mod repair_test;

@@ -8,7 +8,7 @@ mod partition;
 mod report;
 mod store;
 
-pub(crate) use partition::PartitionMachine;
+pub(crate) use partition::{PartitionMachine, live_bodies};
 
 #[cfg(test)]
 mod model_test;

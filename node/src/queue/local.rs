@@ -2,21 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZero;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use convoy_proto::storage as proto;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use prost::Message;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
-use super::apply::PartitionMachine;
 use super::command::Draft;
+use super::damage::DamageLog;
 use super::format::FORMATS;
 use super::fresh::Fresh;
 use super::housekeeping;
@@ -26,33 +24,28 @@ use super::leaders::{self, Leaders};
 use super::leaving;
 use super::machine::{Machine, MachineError};
 use super::membership::{self, addresses};
-use super::meta::{MetaMachine, MetaView};
+use super::meta::MetaView;
 use super::model::Pressure;
+use super::open::{LAYOUT, open_store};
 use super::proposer::{Failure, Proposer, Told, When};
 use super::raft::beat::Beats;
 use super::raft::group::{Group, Parts, Timing};
 use super::raft::{Peers, pace};
+use super::repair::{bodies, rebuild, scrub};
 use super::room::Room;
-use super::store::applier::Applier;
-use super::store::committer::CommitterThread;
-use super::store::database::{Database, Family, Sizes};
-use super::store::log::GroupLog;
+use super::store::database::Sizes;
 use super::store::reader::Reader;
+use super::store::suspects::Suspects;
 use super::store::threads::Threads;
-use super::store::{FatalHook, StoreError, keys};
+use super::store::{FatalHook, StoreError};
 use crate::clock;
 use crate::id::{GroupId, NodeId};
 
-/// The layout of the database that this version writes and reads. What is in the rows has formats
-/// of its own.
-const LAYOUT: u32 = 1;
 /// So many cores keep one partition busy with new messages.
 const CORES_PER_PARTITION: usize = 4;
 /// Long bodies whose pieces go into one group at a time. If all took turns, each would be in the store
 /// until all are complete, too long for its buffer.
 const LONG_BODIES: usize = 2;
-/// Threads that read.
-const READERS: usize = 4;
 /// How long a start may take to find out what was committed before.
 const RECOVERY: Duration = Duration::from_secs(60);
 /// A majority that was not heard of for longer is gone.
@@ -139,6 +132,20 @@ pub enum QueueError {
     Group(String),
 }
 
+impl QueueError {
+    /// The error for a store that did not open.
+    pub(super) fn opening(error: StoreError) -> Self {
+        match error {
+            StoreError::Busy => Self::InUse,
+            // An earlier version holds only RocksDB's own lock.
+            StoreError::Database { message, .. } if message.contains("While lock file") => {
+                Self::InUse
+            }
+            other => other.into(),
+        }
+    }
+}
+
 /// A group and the way into it.
 pub(super) struct Member {
     pub group: Arc<Group>,
@@ -170,33 +177,40 @@ pub struct Queue {
     pub(super) abreast: u64,
     pub(super) stopping: AtomicBool,
     pub(super) fatal: FatalHook,
+    pub(super) faults: bodies::Faults,
+    damage: DamageLog,
+    pub(super) suspects: Arc<Suspects>,
+    /// The directory of the store.
+    pub(super) dir: PathBuf,
     log_bytes: u64,
     threads: Arc<Threads>,
     housekeeping: Mutex<Vec<JoinHandle<()>>>,
-}
-
-/// The store as it is after opening, before Raft runs on it.
-pub(super) struct Opened {
-    database: Arc<Database>,
-    pub(super) threads: Arc<Threads>,
-    pub(super) reader: Reader,
-    index: Arc<Index>,
-    fresh: Arc<Fresh>,
-    pub(super) meta: MetaView,
-    pub(super) groups: Vec<(GroupId, Arc<GroupLog>, Applier)>,
-    fatal: FatalHook,
 }
 
 impl Queue {
     /// Opens the queue and waits until it has recovered and leads what it can. Must be called on
     /// the multi-thread runtime, where Raft will run.
     pub async fn open(options: QueueOptions) -> Result<Arc<Self>, QueueError> {
+        Self::open_reporting(options, DamageLog::default()).await
+    }
+
+    /// The damaged files that this node has found.
+    #[must_use]
+    pub const fn damage(&self) -> &DamageLog {
+        &self.damage
+    }
+
+    /// Like [`Self::open`], and reports damage to `damage`.
+    pub async fn open_reporting(
+        options: QueueOptions,
+        damage: DamageLog,
+    ) -> Result<Arc<Self>, QueueError> {
         let (node, timing, commit_timeout) = (options.node, options.timing, options.commit_timeout);
         let dir = options.dir.clone();
         let room = Arc::new(Room::new(options.min_free_bytes, options.max_recipients));
         let log_bytes = options.sizes.log_bytes;
         let (peers, founder) = (options.peers.clone(), options.founder);
-        let opened = tokio::task::spawn_blocking(move || open_store(options))
+        let opened = tokio::task::spawn_blocking(move || open_store(options, &damage))
             .await
             .map_err(|e| QueueError::Group(e.to_string()))??;
         peers.learn(&addresses(&opened.meta.cluster.borrow()));
@@ -251,6 +265,10 @@ impl Queue {
             abreast: cores.div_ceil(CORES_PER_PARTITION) as u64,
             stopping: AtomicBool::new(false),
             fatal: opened.fatal,
+            faults: bodies::Faults::default(),
+            damage: opened.database.damage.clone(),
+            suspects: Arc::clone(&opened.database.suspects),
+            dir: dir.clone(),
             log_bytes,
             threads: opened.threads,
             housekeeping: Mutex::default(),
@@ -272,6 +290,10 @@ impl Queue {
             pace::keep(Arc::clone(&self.groups), timing),
             leaders::follow(self),
             leaving::follow(self),
+            bodies::spawn(self),
+            rebuild::spawn(self),
+            scrub::spawn(self),
+            scrub::spawn_checkpoints(self.reader.clone()),
         ];
     }
 
@@ -410,91 +432,4 @@ impl Queue {
         }
         T::default()
     }
-}
-
-pub(super) fn open_store(options: QueueOptions) -> Result<Opened, QueueError> {
-    let dir = &options.dir;
-    let io = |what: &str| {
-        let context = format!("{what} {}", dir.display());
-        move |source| QueueError::Io { context, source }
-    };
-    std::fs::create_dir_all(dir).map_err(io("making"))?;
-    let database = Database::open(dir, &options.sizes).map_err(|error| match error {
-        StoreError::Database { message, .. } if message.contains("While lock file") => {
-            QueueError::InUse
-        }
-        other => other.into(),
-    })?;
-    let database = Arc::new(database);
-    let partitions = identity(&database, dir, options.node, options.partitions)?;
-    let fatal = options.fatal;
-    let (committer_thread, committer) = CommitterThread::start(database.clone(), fatal.clone())
-        .map_err(io("starting the committer of"))?;
-    let (readers, reader) =
-        Reader::start(&database, READERS).map_err(io("starting the readers of"))?;
-    let (index, fresh) = (Arc::<Index>::default(), Arc::<Fresh>::default());
-    let (machine, meta) = MetaMachine::new();
-    let mut machines: Vec<(GroupId, Box<dyn Machine>)> =
-        vec![(GroupId::META, Box::new(machine)), (GroupId::ACCOUNTING, options.accounting)];
-    for number in 0..partitions {
-        let group = GroupId::partition(number);
-        machines
-            .push((group, Box::new(PartitionMachine::new(group, index.clone(), fresh.clone()))));
-    }
-    let tail = options.sizes.tail_bytes;
-    let open = |(group, machine): (GroupId, Box<dyn Machine>)| {
-        let (committer, reader) = (committer.clone(), reader.clone());
-        let log = Arc::new(GroupLog::open(group, &database, committer, reader, tail)?);
-        let (thread, applier) =
-            Applier::start(group, database.clone(), machine, log.clone(), fatal.clone())?;
-        Ok::<_, QueueError>((thread, (group, log, applier)))
-    };
-    // All at once: a machine reads its whole state, which takes a while after a long day.
-    let opened: Vec<_> = thread::scope(|scope| {
-        let open = &open;
-        let threads: Vec<_> =
-            machines.into_iter().map(|machine| scope.spawn(move || open(machine))).collect();
-        threads.into_iter().map(|opening| opening.join()).collect()
-    });
-    let (mut appliers, mut groups) = (Vec::new(), Vec::new());
-    for opened in opened {
-        let (thread, group) = opened.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-        appliers.push(thread);
-        groups.push(group);
-    }
-    let threads = Arc::new(Threads { committer: committer_thread, appliers, readers });
-    Ok(Opened { database, threads, reader, index, fresh, meta, groups, fatal })
-}
-
-/// Checks whose database it is; gives the number of partitions.
-fn identity(
-    database: &Database,
-    dir: &Path,
-    node: NodeId,
-    partitions: u32,
-) -> Result<u32, QueueError> {
-    let found: Option<proto::Identity> = database.message(Family::Meta, keys::IDENTITY)?;
-    let Some(found) = found else {
-        let partitions = partitions.max(1);
-        let new = proto::Identity { node_id: node.0, partitions, format: LAYOUT };
-        let mut batch = database.batch();
-        batch.put(Family::Meta, keys::IDENTITY, &new.encode_to_vec());
-        database.write(batch, true)?;
-        return Ok(partitions);
-    };
-    let dir = dir.to_owned();
-    if found.format != LAYOUT {
-        return Err(QueueError::WrongLayout { dir, found: found.format });
-    }
-    if found.node_id != node.0 {
-        return Err(QueueError::WrongNode { dir, owner: NodeId(found.node_id), node });
-    }
-    if found.partitions != partitions {
-        tracing::warn!(
-            "The queue was made with {} partitions and keeps them; the configuration says {}.",
-            found.partitions,
-            partitions
-        );
-    }
-    Ok(found.partitions)
 }

@@ -30,15 +30,18 @@ pub mod machine;
 mod membership;
 mod meta;
 pub mod model;
+mod open;
 mod packing;
 pub mod pattern;
 mod proposer;
 pub mod raft;
 mod reads;
 mod remote;
+pub mod repair;
 pub mod restraint;
 mod room;
 mod rows;
+pub mod salvage;
 mod standing;
 pub mod store;
 mod survivor;
@@ -54,6 +57,8 @@ pub use survivor::survive;
 
 #[cfg(test)]
 mod crash_test;
+#[cfg(test)]
+mod damage_test;
 #[cfg(test)]
 pub(crate) mod fixture;
 #[cfg(test)]

@@ -6,10 +6,11 @@ use prost::Message;
 
 use super::codec;
 use super::machine::{MachineError, Row, Table, View};
+use super::model::BodyFault;
 use super::model::{Due, Oldest, OutboxPosition, OutboxRow, Stored, Waiting, Whole};
 use super::rows;
-use super::store::database::{Database, Family};
-use super::store::keys;
+use super::store::database::Database;
+use super::store::database::verify::{ROW_BYTES, STEP_BYTES};
 use super::store::overlay::Overlay;
 use crate::clock::Timestamp;
 use crate::id::{GroupId, Locator, MessageId, QueueName};
@@ -18,6 +19,12 @@ use crate::queue::machine::BodyPart;
 use crate::queue::model::Start;
 
 type Result<T> = std::result::Result<T, MachineError>;
+
+/// The bytes of a message, or why they cannot be read.
+type Body = std::result::Result<Bytes, BodyFault>;
+
+/// Rows of the table of messages that one step of the scrub looks at.
+const SCRUB_ROWS: usize = 256;
 
 /// The state of a partition.
 pub(super) struct State<'a> {
@@ -137,7 +144,8 @@ impl<'a> State<'a> {
         Ok(waiting)
     }
 
-    /// A message with its open recipients, and its bytes unless they are more than `max_bytes`.
+    /// A message with its open recipients, and its bytes unless they are more than `max_bytes` or
+    /// are damaged.
     pub(super) fn whole(&self, at: Locator, max_bytes: u64) -> Result<Option<Whole>> {
         let Some(row) = self.view.get(Table::Message, &rows::message(at))? else {
             return Ok(None);
@@ -146,45 +154,58 @@ impl<'a> State<'a> {
         if stored.envelope.size_bytes > max_bytes {
             return Ok(Some(Whole { stored, body: None }));
         }
-        Ok(self.body_of(at, &row)?.map(|body| Whole { stored, body: Some(body) }))
+        Ok(self.body_of(at, &row)?.map(|body| Whole { stored, body: body.ok() }))
     }
 
-    /// The bytes of a message.
-    pub(super) fn body(&self, at: Locator) -> Result<Option<Bytes>> {
+    /// The bytes of a message, or why they cannot be read.
+    pub(super) fn body_or_fault(&self, at: Locator) -> Result<Option<Body>> {
         match self.view.get(Table::Message, &rows::message(at))? {
             Some(row) => self.body_of(at, &row),
             None => Ok(None),
         }
     }
 
-    fn body_of(&self, at: Locator, row: &[u8]) -> Result<Option<Bytes>> {
+    fn body_of(&self, at: Locator, row: &[u8]) -> Result<Option<Body>> {
         let pieces = decode::<proto::MessageBodies>(row)?.body;
-        let mut read = Vec::with_capacity(pieces.len());
-        for piece in &pieces {
-            match self.piece(piece)? {
-                Some(bytes) => read.push(bytes),
-                // Between the two reads the message may have been finished.
-                None if self.view.get(Table::Message, &rows::message(at))?.is_none() => {
-                    return Ok(None);
-                }
-                None => {
-                    let what = format!("a part of the body of {at} is missing");
-                    return Err(MachineError::Inconsistent(what));
-                }
-            }
+        let read: Vec<Body> =
+            pieces.iter().map(|piece| self.piece(piece)).collect::<Result<_>>()?;
+        let body = read.into_iter().collect::<std::result::Result<_, _>>().map(join);
+        // Between the two reads the message may have been finished.
+        if body.is_err() && self.view.get(Table::Message, &rows::message(at))?.is_none() {
+            return Ok(None);
         }
-        Ok(Some(join(read)))
+        Ok(Some(body))
     }
 
-    fn piece(&self, piece: &proto::BodyRef) -> Result<Option<Bytes>> {
+    fn piece(&self, piece: &proto::BodyRef) -> Result<Body> {
         let part = u16::try_from(piece.part).map_err(|_| broken("a part of a body"))?;
-        let key = keys::body(self.group, BodyPart { index: piece.index, part });
-        let Some(bytes) = self.database.get(Family::Body, &key)? else { return Ok(None) };
-        if bytes.len() as u64 != piece.size_bytes {
-            let what = format!("body part {part} of entry {} has another size", piece.index);
-            return Err(MachineError::Inconsistent(what));
+        let part = BodyPart { index: piece.index, part };
+        Ok(match self.database.body(self.group, part)? {
+            Some(bytes) if bytes.len() as u64 == piece.size_bytes => Ok(bytes.into()),
+            Some(tombstone) if tombstone.is_empty() => Err(BodyFault::Lost),
+            Some(_) | None => {
+                self.database.suspects.add((self.group, part), Some(piece.size_bytes));
+                Err(BodyFault::Unavailable)
+            }
+        })
+    }
+
+    /// One step of the scrub: reads the bodies of messages after `after`. Returns their size, and the
+    /// last message unless there was none.
+    pub(super) fn verify_bodies(&self, after: Option<Locator>) -> Result<(usize, Option<Locator>)> {
+        let from = after.map_or_else(|| rows::messages_from(0), rows::message_after);
+        let (mut size, mut last) = (0, None);
+        for row in self.view.scan(Table::Message, &from, &[u8::MAX; 12], SCRUB_ROWS)? {
+            let Some(at) = rows::read_message(self.group, &row.key) else { continue };
+            for piece in decode::<proto::MessageBodies>(&row.value)?.body {
+                size += self.piece(&piece)?.map_or(0, |bytes| bytes.len());
+            }
+            (size, last) = (size + ROW_BYTES + row.value.len(), Some(at));
+            if size >= STEP_BYTES {
+                break;
+            }
         }
-        Ok(Some(bytes.into()))
+        Ok((size, last))
     }
 
     /// Messages after `after`, in order.

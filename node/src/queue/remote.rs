@@ -243,6 +243,20 @@ impl Peer for PeerService {
         Ok(Response::new(leaders::answer(&self.members, &request.into_inner())))
     }
 
+    async fn position(
+        &self,
+        request: Request<peer::PositionRequest>,
+    ) -> Result<Response<peer::PositionReply>, Status> {
+        self.raft.position(request.into_inner()).map(Response::new)
+    }
+
+    async fn fetch_body(
+        &self,
+        request: Request<peer::FetchBodyRequest>,
+    ) -> Result<Response<peer::FetchBodyReply>, Status> {
+        self.raft.fetch_body(request.into_inner()).await.map(Response::new)
+    }
+
     async fn release(
         &self,
         request: Request<peer::ReleaseRequest>,

@@ -16,9 +16,11 @@ use tokio::time::timeout;
 
 use super::cluster::{Change, Cluster, Placement, Standing};
 use super::command::{self, Draft};
+use super::damage::DamageLog;
 use super::format::FORMATS;
-use super::local::{QueueError, QueueOptions, open_store};
+use super::local::{QueueError, QueueOptions};
 use super::membership::addresses;
+use super::open::open_store;
 use super::store::StoreError;
 use super::store::applier::Applier;
 use super::store::entry::{LogEntry, LogId, Payload, Proposal};
@@ -42,7 +44,7 @@ type Groups = [(GroupId, Arc<GroupLog>, Applier)];
 /// the store fails. After the first two nothing has changed; after the last, call it again.
 pub async fn survive(options: QueueOptions) -> Result<(), QueueError> {
     let me = options.node;
-    let opened = tokio::task::spawn_blocking(move || open_store(options))
+    let opened = tokio::task::spawn_blocking(move || open_store(options, &DamageLog::default()))
         .await
         .map_err(|error| QueueError::Group(error.to_string()))??;
     let cluster = Arc::clone(&opened.meta.cluster.borrow());
@@ -65,6 +67,9 @@ async fn alone(me: NodeId, cluster: &Cluster, groups: &Groups) -> Result<(), Que
 
 /// Why this node must not go on alone, or cannot.
 async fn hindrance(me: NodeId, cluster: &Cluster, groups: &Groups) -> Option<String> {
+    if let Some((group, ..)) = groups.iter().find(|(_, log, _)| log.is_rejoining()) {
+        return Some(format!("{group} is not rebuilt yet: add --salvage to use the damaged store"));
+    }
     if !cluster.members.contains_key(&me) {
         return Some(format!("{me} has not heard yet who is in its cluster"));
     }
@@ -126,7 +131,7 @@ async fn take(
     }
     let last = log.extent().last.unwrap_or_default();
     let voted = log.vote().map_or(0, |vote| vote.term);
-    let term = last.term.max(voted) + 1;
+    let term = last.term.max(voted).max(log.left().map_or(0, |left| left.term)) + 1;
     log.save_vote(proto::Vote { term, node_id: me.0, committed: true }).await?;
     let members = proto::Membership {
         configs: vec![proto::VoterSet { node_ids: vec![me.0] }],

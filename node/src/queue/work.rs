@@ -13,7 +13,7 @@ use super::door::{Outbox, Propose, ReportError, Work};
 use super::local::Queue;
 use super::machine::MachineError;
 use super::model::{
-    Due, OutboxPosition, OutboxRow, Report, Stored, Submission, Switches, Wake, Whole,
+    BodyFault, Due, OutboxPosition, OutboxRow, Report, Stored, Submission, Switches, Wake, Whole,
 };
 use super::proposer::{Failure, When};
 use super::raft::group::ProposeError;
@@ -117,7 +117,11 @@ impl Work for Queue {
     }
 
     fn body(&self, locator: Locator) -> BoxFuture<'_, Option<Bytes>> {
-        Box::pin(self.read(locator.group, move |state| state.body(locator)))
+        Box::pin(self.read_body(locator))
+    }
+
+    fn body_fault(&self, locator: Locator) -> Option<BodyFault> {
+        self.faults.of(locator)
     }
 
     fn whole(&self, locator: Locator, max_bytes: u64) -> BoxFuture<'_, Option<Whole>> {

@@ -23,6 +23,7 @@
 //! - `repeats`: submissions that clients may repeat at another node.
 //! - `founding`: making a cluster and letting others in; `joining`: becoming a member; `survive`: going
 //!   on when all others are lost.
+//! - `store_repair`: what a node does about a damaged store; `salvage`: `mtad --salvage`.
 //! - `log`: the log file.
 
 mod certificates;
@@ -46,10 +47,12 @@ mod ports;
 mod reload;
 mod repeats;
 mod rpc;
+mod salvage;
 mod shared_tls;
 mod signals;
 pub mod split;
 mod stewardship;
+mod store_repair;
 mod survive;
 mod threads;
 mod versions;
@@ -62,6 +65,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use futures_util::FutureExt as _;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -73,8 +77,10 @@ use self::signals::{Ended, Signals};
 use self::threads::Threads;
 use self::versions::Opening;
 use crate::cluster::credentials::Credentials;
+use crate::queue::damage::DamageLog;
 
 pub use joining::JoinWith;
+pub use salvage::salvage;
 pub use survive::survive;
 
 /// Runs a node with the configuration in `path` until it is told to stop, after it has joined a
@@ -103,7 +109,11 @@ pub fn run(path: &Path, join: Option<JoinWith>) -> Result<bool> {
         tracing::error!("mtad cannot run: {}", explain(error));
     }
     log.stop();
-    Ok(ended? == Ended::Asked)
+    match ended? {
+        Ended::Asked => Ok(true),
+        Ended::Failed => Ok(false),
+        Ended::Repairing => Err(store_repair::restart()),
+    }
 }
 
 /// Each connection and each table file of the store takes one. The usual soft limit of 1,024 is for
@@ -119,7 +129,10 @@ fn allow_all_descriptors() {
 fn serve(opening: Opening, join: Option<JoinWith>, log: &Arc<Log>) -> Result<Ended> {
     let threads = Threads::start()?;
     let local = opening.local.clone();
-    let credentials = Arc::new(Credentials::open(&local.server.spool)?);
+    let (spool, damage) = (&local.server.spool, DamageLog::default());
+    let credentials = Arc::new(Credentials::open(spool)?);
+    store_repair::prepare(spool, &credentials, &damage)?;
+    let is_repairable = || store_repair::is_repairable(spool, &credentials);
     let ended = threads.block_on(async {
         let mut signals = Signals::listen()?;
         let failure = signals.failure();
@@ -129,25 +142,36 @@ fn serve(opening: Opening, join: Option<JoinWith>, log: &Arc<Log>) -> Result<End
                     .await
                     .context("this node did not join")?;
             }
-            Opened::new(opening, &credentials, threads.runtime(), failure).await
+            Opened::new(opening, &credentials, threads.runtime(), failure, &damage).await
         };
         // A node may wait for others for a while before it has started.
         let opened = tokio::select! {
-            opened = starting => opened?,
-            () = signals.asked() => {
+            opened = starting => opened,
+            ended = signals.ended() => {
                 tracing::info!("mtad stopped before it had started");
-                return Ok(Ended::Asked);
+                return Ok(if ended == Ended::Failed && is_repairable()? { Ended::Repairing } else { ended });
             }
+        };
+        let opened = match opened {
+            Err(_) if is_repairable()? => return Ok(Ended::Repairing),
+            opened => opened?,
         };
         // From here on mail may be on its way: a signal waits until there is a node to be stopped.
         let node = Node::start(opened, Arc::clone(log), &threads).await?;
         node.announce();
         let ended = signals.wait(&node).await;
-        node.stop(ended == Ended::Failed).await;
-        Ok::<_, anyhow::Error>(ended)
-    })?;
+        let repairs = if ended == Ended::Failed { is_repairable() } else { Ok(false) };
+        let restarts = matches!(repairs, Ok(true));
+        node.stop(if restarts { Ended::Repairing } else { ended }).await;
+        // A signal that came meanwhile would be lost in the restart.
+        let is_asked = signals.ended().now_or_never() == Some(Ended::Asked);
+        Ok::<_, anyhow::Error>(if repairs? && !is_asked { Ended::Repairing } else { ended })
+    });
     threads.stop();
-    Ok(ended)
+    if matches!(ended, Ok(Ended::Repairing)) {
+        tracing::warn!("mtad restarts to repair its store");
+    }
+    ended
 }
 
 /// Prints a line to standard output. A reader that has gone (`mtad --manual conf | head`) is no

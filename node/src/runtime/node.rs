@@ -19,6 +19,7 @@ use super::log::Log;
 use super::opened::Opened;
 use super::parts::{Parts, Tasks, partitions};
 use super::rpc::Rpc;
+use super::signals::Ended;
 use super::stewardship::{Stewardship, hand_over};
 use super::threads::Threads;
 use super::{certificates, dummy_smtp, founding, ports, reload, say, shared_tls, stewardship, web};
@@ -156,9 +157,13 @@ impl Node {
     }
 
     /// Stops in order. After a failure of the store nothing waits for it any more.
-    pub(super) async fn stop(self, failed: bool) {
+    pub(super) async fn stop(self, ended: Ended) {
+        let failed = ended != Ended::Asked;
         info!("mtad stopping");
-        health::tell(NotifyState::Stopping);
+        // systemd would kill a process that said so and then runs on.
+        if ended != Ended::Repairing {
+            health::tell(NotifyState::Stopping);
+        }
         let parts = self.parts;
         parts.set_state(RunState::Stopping);
         self.tasks.watching.iter().for_each(JoinHandle::abort);

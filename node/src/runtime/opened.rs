@@ -1,20 +1,23 @@
 //! The first half of a start: what may have to wait for other nodes.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use tokio::runtime::Handle;
 
+use super::store_repair;
 use super::versions::{self, Opening};
 use crate::accounting::Foundation;
 use crate::cluster::credentials::Credentials;
 use crate::cluster::dial::transport;
 use crate::config::{Config, InForce};
 use crate::id::NodeId;
+use crate::queue::damage::DamageLog;
 use crate::queue::raft::Peers;
 use crate::queue::raft::group::Timing;
+use crate::queue::repair::rebuild;
 use crate::queue::store::FatalHook;
 use crate::queue::store::database::Sizes;
 use crate::queue::{Queue, QueueOptions};
@@ -41,12 +44,26 @@ impl Opened {
         credentials: &Arc<Credentials>,
         runtime: &Handle,
         fatal: FatalHook,
+        damage: &DamageLog,
     ) -> Result<Self> {
         let base = std::env::current_dir().context("the working directory is gone")?;
         let local = &opening.local;
         let foundation = Foundation::new(base, local.server.spool.join("accounting"));
         let peers: Arc<dyn Peers> = transport(credentials);
-        let queue = open_queue(local, credentials, &foundation, &peers, fatal, runtime).await?;
+        let spool = &local.server.spool;
+        if rebuild::is_rebuilding(&store_repair::store_dir(spool)) {
+            peers.learn(&store_repair::peers(spool, credentials));
+        }
+        let options = options(
+            local,
+            credentials,
+            &foundation,
+            &peers,
+            fatal,
+            store_repair::store_dir(spool),
+        )?;
+        let queue = open_queue(options, spool, credentials, damage, runtime).await?;
+        runtime.spawn(store_repair::record_peers(spool.clone(), Arc::downgrade(&queue)));
         let path = opening.path.clone();
         let settled = versions::settle(opening, Arc::clone(credentials), Arc::clone(&queue));
         let (config, in_force) = runtime.spawn(settled).await.context("the runtime ended")??;
@@ -66,12 +83,13 @@ pub(super) fn options(
     foundation: &Foundation,
     peers: &Arc<dyn Peers>,
     fatal: FatalHook,
+    dir: PathBuf,
 ) -> Result<QueueOptions> {
     // A node that never heard of a cluster is the first one of its own.
     let card = credentials.card();
     let card = card.as_ref();
-    let dir = config.server.spool.join("store");
-    if let Some(card) = card.filter(|card| card.started && !dir.join("CURRENT").exists()) {
+    let is_empty = std::fs::read_dir(&dir).map_or(true, |mut files| files.next().is_none());
+    if let Some(card) = card.filter(|card| card.started && is_empty) {
         bail!(
             "{} of cluster {} has lost its queue: {} is gone. Under its number it would break \
              promises that it made to the others. Empty {} and join as a new node, with a token \
@@ -100,17 +118,15 @@ pub(super) fn options(
 }
 
 async fn open_queue(
-    config: &Config,
+    options: QueueOptions,
+    spool: &Path,
     credentials: &Arc<Credentials>,
-    foundation: &Foundation,
-    peers: &Arc<dyn Peers>,
-    fatal: FatalHook,
+    damage: &DamageLog,
     runtime: &Handle,
 ) -> Result<Arc<Queue>> {
-    let options = options(config, credentials, foundation, peers, fatal)?;
-    let opened = runtime.spawn(Queue::open(options)).await.context("the runtime ended")?;
-    let opened = opened
-        .with_context(|| format!("cannot open the queue in {}", config.server.spool.display()))?;
+    let opening = runtime.spawn(Queue::open_reporting(options, damage.clone()));
+    let opened = opening.await.context("the runtime ended")?;
+    let opened = opened.with_context(|| format!("cannot open the queue in {}", spool.display()))?;
     let credentials = Arc::clone(credentials);
     runtime
         .spawn_blocking(move || credentials.note_started())

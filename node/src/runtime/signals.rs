@@ -15,6 +15,8 @@ pub(super) enum Ended {
     Asked,
     /// The store failed: nothing may be written any more.
     Failed,
+    /// The store is damaged, and a restart repairs it.
+    Repairing,
 }
 
 /// The signals of the process and the store's failure.
@@ -50,15 +52,19 @@ impl Signals {
     }
 
     /// Waits until a node that is still starting is to stop.
-    pub(super) async fn asked(&mut self) {
+    pub(super) async fn ended(&mut self) -> Ended {
         tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => Ended::Asked,
+            _ = self.interrupt.recv() => Ended::Asked,
+            Some(reason) = self.failed.recv() => {
+                eprintln!("mtad: stopping, because the node cannot go on: {reason}");
+                Ended::Failed
+            }
         }
     }
 
     /// Waits until the node is to stop; reloads on SIGHUP.
-    pub(super) async fn wait(mut self, node: &Node) -> Ended {
+    pub(super) async fn wait(&mut self, node: &Node) -> Ended {
         loop {
             tokio::select! {
                 _ = self.terminate.recv() => return Ended::Asked,

@@ -1,14 +1,16 @@
 //! `--others-are-lost`: lets a node go on whose cluster has lost all others, disks and all.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 
-use super::{opened, say, versions};
+use super::{opened, say, store_repair, versions};
 use crate::accounting::Foundation;
 use crate::cluster::credentials::Credentials;
 use crate::cluster::dial::transport;
+use crate::config::Config;
 use crate::queue;
 use crate::queue::raft::Peers;
 use crate::queue::store::FatalHook;
@@ -31,18 +33,29 @@ pub fn survive(path: &Path) -> Result<bool> {
     let Some(card) = credentials.card() else {
         bail!("this node is a member of no cluster: no other one can hold it up");
     };
+    go_on_alone(&opening.local, &credentials, &store_repair::store_dir(spool))?;
+    store_repair::write_peers(spool, &BTreeMap::new()).context("cannot write the list of peers")?;
+    say(format_args!("mtad: {} is the only member of its cluster now: start it", card.node));
+    Ok(true)
+}
+
+/// Makes the node the only member of its cluster in the store in `dir`.
+pub(super) fn go_on_alone(
+    config: &Config,
+    credentials: &Arc<Credentials>,
+    dir: &Path,
+) -> Result<()> {
+    let spool = &config.server.spool;
     let base = std::env::current_dir().context("the working directory is gone")?;
     let foundation = Foundation::new(base, spool.join("accounting"));
-    let peers: Arc<dyn Peers> = transport(&credentials);
+    let peers: Arc<dyn Peers> = transport(credentials);
     let fatal = FatalHook::new(|reason| eprintln!("mtad: {reason}"));
-    let options = opened::options(&opening.local, &credentials, &foundation, &peers, fatal)?;
+    let options = opened::options(config, credentials, &foundation, &peers, fatal, dir.to_owned())?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
     runtime
         .block_on(queue::survive(options))
-        .with_context(|| format!("the queue in {} cannot go on alone", spool.display()))?;
-    say(format_args!("mtad: {} is the only member of its cluster now: start it", card.node));
-    Ok(true)
+        .with_context(|| format!("the queue in {} cannot go on alone", spool.display()))
 }

@@ -34,6 +34,8 @@ pub(super) struct Opening {
 /// How long a new member waits for what its cluster shares.
 const NEWCOMER_PATIENCE: Duration = Duration::from_secs(60);
 
+/// The interval between checks whether a rebuild has brought the cluster's state.
+const REBUILD_POLL: Duration = Duration::from_millis(50);
 /// How often a new member says where it is, if it was moved.
 const SAY_EVERY: Duration = Duration::from_secs(2);
 
@@ -67,6 +69,9 @@ pub(super) async fn settle(
 ) -> Result<(Config, InForce)> {
     let Opening { path, alone, local } = opening;
     let joined = credentials.card().is_some_and(|card| !card.founder);
+    if queue.awaits_rebuild_of_meta() {
+        await_rebuild(&local, &credentials, &queue).await?;
+    }
     if joined && !queue.cluster().borrow().members.contains_key(&queue.me()) {
         await_admission(&local, &credentials, &queue).await?;
     }
@@ -77,6 +82,25 @@ pub(super) async fn settle(
         return Ok((config, InForce::default()));
     };
     newest_usable(&path, &cluster, active, &*queue).await
+}
+
+/// Waits until a rebuilt store has the cluster's current members and configuration. There is no
+/// timeout, because a restart would not bring the peers back.
+async fn await_rebuild(
+    local: &Config,
+    credentials: &Arc<Credentials>,
+    queue: &Arc<Queue>,
+) -> Result<()> {
+    let address = local.server.cluster_listener.context("a member needs a cluster-listener")?;
+    let early = Early::start(address, credentials, queue)
+        .await
+        .with_context(|| format!("cluster-listener {address}"))?;
+    info!("waiting for the other nodes to send the cluster's state");
+    while queue.awaits_rebuild_of_meta() {
+        tokio::time::sleep(REBUILD_POLL).await;
+    }
+    early.stop().await;
+    Ok(())
 }
 
 /// Waits until the admission of this node is applied here, and with it all that was pushed before.

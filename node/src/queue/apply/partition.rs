@@ -113,7 +113,11 @@ fn read_counters(view: &dyn View) -> Result<proto::Counters, MachineError> {
 }
 
 /// Bodies of live messages, and pieces of long bodies that are claimed or may still be.
-fn live_bodies(view: &dyn View, after: u64, upto: u64) -> Result<Vec<BodyPart>, MachineError> {
+pub(crate) fn live_bodies(
+    view: &dyn View,
+    after: u64,
+    upto: u64,
+) -> Result<Vec<BodyPart>, MachineError> {
     let (from, to) = (rows::messages_from(after + 1), rows::messages_from(upto + 1));
     let mut parts = Vec::new();
     for row in view.scan(Table::Message, &from, &to, usize::MAX)? {

@@ -120,7 +120,8 @@ impl Run<'_> {
     fn check_own_part(&self, piece: &proto::BodyRef) -> Result<(), MachineError> {
         let number = usize::try_from(piece.part).unwrap_or(usize::MAX);
         let size = self.bodies.get(number).map(|body| body.len() as u64);
-        ensure(size == Some(piece.size_bytes), || {
+        // An empty part stands for a body that is damaged or lost.
+        ensure(size == Some(piece.size_bytes) || size == Some(0), || {
             format!("entry {} has no part {number} of {} bytes", self.index, piece.size_bytes)
         })
     }
@@ -129,7 +130,8 @@ impl Run<'_> {
     fn body_at_hand(&self, body: &[proto::BodyRef]) -> Option<Bytes> {
         match body {
             [piece] if piece.index == self.index => {
-                self.bodies.get(usize::try_from(piece.part).ok()?).cloned()
+                let bytes = self.bodies.get(usize::try_from(piece.part).ok()?)?;
+                (bytes.len() as u64 == piece.size_bytes).then(|| bytes.clone())
             }
             [first, ..] => self.fresh.lent(self.group, first),
             [] => None,

@@ -74,7 +74,8 @@ pub(super) fn raft_membership(membership: &proto::Membership) -> io::Result<Raft
 pub(super) fn entry(entry: &Entry) -> LogEntry {
     let payload = match &entry.payload {
         EntryPayload::Blank => Payload::Blank,
-        EntryPayload::Normal(AppData(proposal)) => Payload::Normal(proposal.clone()),
+        EntryPayload::Normal(data) if data.is_complete => Payload::Normal(data.proposal.clone()),
+        EntryPayload::Normal(data) => Payload::Incomplete(data.proposal.clone()),
         EntryPayload::Membership(m) => Payload::Membership(Arc::new(membership(m))),
     };
     LogEntry { id: log_id(&entry.log_id), payload }
@@ -83,7 +84,10 @@ pub(super) fn entry(entry: &Entry) -> LogEntry {
 pub(super) fn raft_entry(entry: &LogEntry) -> io::Result<Entry> {
     let payload = match &entry.payload {
         Payload::Blank => EntryPayload::Blank,
-        Payload::Normal(proposal) => EntryPayload::Normal(AppData(proposal.clone())),
+        Payload::Normal(proposal) | Payload::Incomplete(proposal) => {
+            let is_complete = matches!(entry.payload, Payload::Normal(_));
+            EntryPayload::Normal(AppData { proposal: proposal.clone(), is_complete })
+        }
         Payload::Membership(m) => EntryPayload::Membership(raft_membership(m)?),
     };
     Ok(Entry::new(raft_log_id(entry.id), payload))

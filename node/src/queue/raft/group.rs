@@ -33,7 +33,7 @@ use crate::queue::store::database::Database;
 use crate::queue::store::entry::{LogId, Proposal};
 use crate::queue::store::log::GroupLog;
 use crate::queue::store::reader::Reader;
-use crate::queue::store::snapshot::Staged;
+use crate::queue::store::staging::Staged;
 
 /// A leader stops sending this long before another node could lead.
 const LEASE_MARGIN: Duration = Duration::from_millis(200);
@@ -106,6 +106,7 @@ pub(super) struct Core {
     pub(super) raft: GroupRaft,
     metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     pub(super) watch: Option<WatchChangeHandle<TypeConfig>>,
+    started: Moment,
 }
 
 /// A proposal on its way. Keep it until it is applied.
@@ -164,6 +165,13 @@ impl Group {
         *self.heard.lock()
     }
 
+    /// True while a leader may still rely on an answer that this node gave before Raft started here.
+    /// openraft forgets that lease at a restart, and would vote for another node at once.
+    pub(super) fn may_owe_lease(&self) -> bool {
+        self.parts.log.vote().is_some()
+            && self.core.read().started.elapsed() + LEASE_MARGIN < self.lease
+    }
+
     /// Raft as it is at work now.
     pub(super) fn raft(&self) -> GroupRaft {
         self.core.read().raft.clone()
@@ -197,6 +205,21 @@ impl Group {
         self.parts.group
     }
 
+    /// The log of this replica.
+    pub(crate) const fn log(&self) -> &Arc<GroupLog> {
+        &self.parts.log
+    }
+
+    /// The index of the last entry that is applied.
+    pub(crate) fn applied_index(&self) -> u64 {
+        self.parts.applier.applied_index()
+    }
+
+    /// The threads that read the store.
+    pub(crate) const fn reader(&self) -> &Reader {
+        &self.parts.reader
+    }
+
     /// Clocks of other nodes.
     pub(crate) fn clocks(&self) -> &Clocks {
         &self.parts.beats.clocks
@@ -214,6 +237,10 @@ impl Group {
         let text = |e: &dyn std::fmt::Display| format!("group {}: {e}", self.id());
         let raft = self.raft();
         let node = self.parts.node.0;
+        if !self.parts.log.is_whole() {
+            // While it replays the log, it may see a membership in which it was the only voter.
+            return Ok(false);
+        }
         let voters = raft
             .with_raft_state(|state| state.membership_state.effective().voter_ids().collect())
             .await;
@@ -270,7 +297,9 @@ impl Group {
         let proposal = Proposal { payload: packing::pack(proposal.payload), ..proposal };
         let (responder, commit, complete) = ProgressResponder::new();
         let raft = self.raft();
-        let mut request = raft.write(AppData(Arc::new(proposal))).responder(responder);
+        let mut request = raft
+            .write(AppData { proposal: Arc::new(proposal), is_complete: true })
+            .responder(responder);
         if let Some(term) = term {
             request = request.with_leader(term);
         }
@@ -329,7 +358,8 @@ impl Core {
     pub(super) async fn start(parts: &Parts) -> Result<Self, String> {
         let id = parts.group;
         let text = |e: &dyn std::fmt::Display| format!("group {id}: {e}");
-        let config = config(id, parts.timing).validate().map_err(|e| text(&e))?;
+        let config = Config { enable_elect: parts.log.is_whole(), ..config(id, parts.timing) };
+        let config = config.validate().map_err(|e| text(&e))?;
         let raft = Raft::new(
             parts.node.0,
             Arc::new(config),
@@ -344,9 +374,9 @@ impl Core {
         )
         .await
         .map_err(|e| text(&e))?;
-        raft.runtime_config().elect(parts.log.is_whole());
+
         let watch = leadership::watch(&raft, id, parts.index.clone());
-        Ok(Self { metrics: raft.metrics(), raft, watch: Some(watch) })
+        Ok(Self { metrics: raft.metrics(), raft, watch: Some(watch), started: monotonic() })
     }
 }
 
@@ -382,7 +412,8 @@ fn config(group: GroupId, timing: Timing) -> Config {
         max_in_snapshot_log_to_keep: u64::MAX,
         purge_batch_size: 4096,
         quorum_loss_probe_interval: None,
-        allow_log_reversion: None,
+        // A replica that has lost entries is filled again; `rejoin` keeps it from voting meanwhile.
+        allow_log_reversion: Some(true),
         // For its feature `runtime-stats`, which is off.
         log_stage_capacity: Some(1),
         ..Config::default()

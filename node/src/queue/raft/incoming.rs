@@ -12,7 +12,8 @@ use tonic::Status;
 use super::wire;
 use crate::queue::store::applier::Applier;
 use crate::queue::store::database::Database;
-use crate::queue::store::snapshot::{Chunk, Staged};
+use crate::queue::store::snapshot::Chunk;
+use crate::queue::store::staging::Staged;
 
 /// Chunks between the connection and the database.
 const CHUNKS: usize = 2;

@@ -19,8 +19,10 @@ mod news;
 mod outgoing;
 pub(crate) mod pace;
 mod recovery;
+mod rejoin;
 mod service;
 mod state;
+
 mod tied;
 mod wire;
 
@@ -50,11 +52,15 @@ openraft::declare_raft_types!(
 
 /// A proposal as Raft carries it.
 #[derive(Clone, Debug)]
-pub(crate) struct AppData(pub(crate) Arc<Proposal>);
+pub(crate) struct AppData {
+    proposal: Arc<Proposal>,
+    /// False if a body is damaged on this node: the entry must not be replicated then.
+    is_complete: bool,
+}
 
 impl fmt::Display for AppData {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+        self.proposal.fmt(f)
     }
 }
 

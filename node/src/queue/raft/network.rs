@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use convoy_proto::peer;
@@ -17,7 +18,7 @@ use futures_util::{FutureExt as _, Stream, StreamExt as _, TryFutureExt as _, st
 use openraft::alias::SnapshotOf;
 use openraft::base::BoxFuture;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::impls::BasicNode;
+use openraft::impls::{BasicNode, EntryPayload};
 use openraft::network::{
     Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential,
 };
@@ -45,6 +46,7 @@ const RENEW_AFTER: u32 = 8;
 pub(crate) const MESSAGE_BYTES: usize = 64 << 20;
 /// Why a replica gets no more entries.
 const TOO_FAR_BEHIND: &str = "it lacks entries that the log has given up";
+const UNDER_REPAIR: &str = "a body of the next entry is under repair on this node";
 /// Pauses between tries to reach a node.
 const BACKOFF_FIRST: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
@@ -137,6 +139,12 @@ fn unreachable(group: GroupId, reason: impl std::fmt::Display) -> Refused {
     Unreachable::new(&AnyError::error(format!("{group}: {reason}")))
 }
 
+/// False if a body of one of the entries is damaged on this node.
+fn is_complete(request: &AppendEntriesRequest<TypeConfig>) -> bool {
+    let mut payloads = request.entries.iter().map(|entry| &entry.payload);
+    !payloads.any(|payload| matches!(payload, EntryPayload::Normal(data) if !data.is_complete))
+}
+
 impl Client {
     fn peer(&self) -> Result<PeerClient<Channel>, Refused> {
         let peers = &self.factory.peers;
@@ -206,7 +214,14 @@ impl Client {
         let has = first.prev_log_id.as_ref().map_or(0, |id| id.index());
         let mut behind = Behind::new(has, self.factory.log.given_up());
         let (input, tie) = tied(input);
-        let input = news::seldom(stream::once(std::future::ready(first)).chain(input));
+        let is_cut = Arc::new(AtomicBool::new(false));
+        let cut = Arc::clone(&is_cut);
+        let input =
+            stream::once(std::future::ready(first)).chain(input).take_while(move |request| {
+                cut.store(!is_complete(request), Ordering::Release);
+                std::future::ready(is_complete(request))
+            });
+        let input = news::seldom(input);
         let mut peer = self.peer()?;
         let requests = input.map(move |request| wire::append_request(group, &request));
         let called = tokio::select! {
@@ -219,6 +234,11 @@ impl Client {
             let reply = reply.map_err(|status| unreachable(group, status.message()))?;
             wire::read_append_reply(&reply).map_err(|e| unreachable(group, e).into())
         });
+        // With an error Raft backs off before it reads the entry again.
+        let held_back = stream::once(async move {
+            is_cut.load(Ordering::Acquire).then(|| Err(unreachable(group, UNDER_REPAIR).into()))
+        });
+        let results = results.chain(held_back.filter_map(std::future::ready)).boxed();
         let results = stream::unfold(Some((results, behind, tie)), move |state| async move {
             let (mut results, mut behind, tie) = state?;
             let result: AppendResult = tokio::select! {
@@ -267,6 +287,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let group = self.factory.group;
+        if !is_complete(&request) {
+            return Err(unreachable(group, UNDER_REPAIR).into());
+        }
         let mut request = wire::append_request(group, &request);
         let reply = if self.purpose == Purpose::Heartbeat {
             request.everywhere = self.factory.log.everywhere();
@@ -325,6 +348,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         let group = self.factory.group;
         let mut peer = self.peer()?;
         let frames = outgoing::frames(group, &vote, snapshot).map_err(|e| unreachable(group, e))?;
+        tracing::info!("{group}: sending a snapshot to {}", self.target);
         let sending = peer.snapshot(frames);
         let sent = tokio::select! {
             sent = sending => sent.map(tonic::Response::into_inner),

@@ -53,7 +53,29 @@ impl RaftService {
 
     fn group(&self, number: u32) -> Result<&Arc<Group>, Status> {
         let group = GroupId(number);
-        self.groups.get(&group).ok_or_else(|| Status::not_found(format!("no group {group} here")))
+        match self.groups.get(&group) {
+            None => Err(Status::not_found(format!("no group {group} here"))),
+            Some(here) if here.parts.log.is_rejoining() => {
+                Err(Status::unavailable(format!("its replica of {group} is being rebuilt")))
+            }
+            Some(here) => Ok(here),
+        }
+    }
+
+    /// A part of a body, for a node whose own copy is damaged.
+    pub(crate) async fn fetch_body(
+        &self,
+        request: peer::FetchBodyRequest,
+    ) -> Result<peer::FetchBodyReply, Status> {
+        crate::queue::repair::bodies::serve(self.group(request.group)?, request).await
+    }
+
+    /// The vote and the end of the log here, for a node that has lost its own.
+    pub(crate) fn position(
+        &self,
+        request: peer::PositionRequest,
+    ) -> Result<peer::PositionReply, Status> {
+        Ok(self.group(request.group)?.position())
     }
 
     pub(crate) async fn append(
@@ -64,12 +86,18 @@ impl RaftService {
         let first = requests.message().await?;
         let first = first.ok_or_else(|| Status::invalid_argument("nothing to append"))?;
         let of = Arc::clone(self.group(first.group)?);
+        if !first.entries.is_empty() && of.parts.applier.is_staging() {
+            return Err(Status::unavailable("a snapshot is being received"));
+        }
         let raft = of.raft();
         let group = first.group;
         let rest = stream::once(std::future::ready(Ok(first))).chain(requests);
         // A broken stream ends the input; what was read before is answered.
+        let applier = of.parts.applier.clone();
         let readable = rest.scan((), move |(), request| {
             let read = match request {
+                // Their bodies could overwrite those of the snapshot.
+                Ok(request) if !request.entries.is_empty() && applier.is_staging() => None,
                 Ok(request) if request.group == group => wire::read_append_request(request).ok(),
                 Ok(_) | Err(_) => None,
             };
@@ -89,12 +117,17 @@ impl RaftService {
     ) -> Result<peer::AppendReply, Status> {
         let group = self.group(request.group)?;
         let everywhere = request.everywhere;
+        let acknowledged = request.previous.map(LogId::from).filter(|_| request.entries.is_empty());
         let request = wire::read_append_request(request).map_err(unreadable)?;
         let one = stream::once(std::future::ready(request));
         let mut replies = Box::pin(group.raft().stream_append(one));
         let result = replies.next().await.ok_or_else(|| stopped("the group has stopped"))?;
         let result = result.map_err(stopped)?;
         hear(group, &result);
+        // A heartbeat names the last entry that this node has acknowledged to its leader.
+        if let (Err(StreamAppendError::Conflict(_)), Some(acknowledged)) = (&result, acknowledged) {
+            group.note_lost_entries(acknowledged).await.map_err(stopped)?;
+        }
         if result.is_ok() {
             group.parts.log.set_everywhere(everywhere);
         }
@@ -139,6 +172,9 @@ impl RaftService {
         if request.last.map(LogId::from) < group.parts.log.left() {
             return Err(Status::failed_precondition("an entry is missing that was stored here"));
         }
+        if !request.leadership_transfer && group.may_owe_lease() {
+            return Err(Status::unavailable("the lease of the last leader may not have ended"));
+        }
         let raft = group.raft();
         let read = wire::read_vote_request(&request).map_err(unreadable)?;
         let reply =
@@ -159,6 +195,7 @@ impl RaftService {
         let vote = vote.ok_or_else(|| Status::invalid_argument("no vote"))?;
         tracing::info!("{}: a snapshot arrives", group.id());
         let staged = group.stage(applied.format, frames).await?;
+        tracing::info!("{}: a snapshot is received; installing it", group.id());
         let meta = RaftSnapshotMeta { last_log_id, last_membership };
         let snapshot = Snapshot { meta, snapshot: SnapshotData::Staged(staged) };
         let reply = group.raft().install_full_snapshot(vote, snapshot).await.map_err(stopped)?;

@@ -15,7 +15,8 @@ use super::{Answers, TypeConfig};
 use crate::queue::store::applier::{Applier, ApplyEntry, Respond};
 use crate::queue::store::log::GroupLog;
 use crate::queue::store::reader::Reader;
-use crate::queue::store::snapshot::{SnapshotSource, Staged};
+use crate::queue::store::snapshot::SnapshotSource;
+use crate::queue::store::staging::Staged;
 
 /// Entries that are applied in one batch.
 const APPLY_ENTRIES: usize = 256;

@@ -42,6 +42,7 @@ fn to_entry(entry: &LogEntry) -> peer::LogEntry {
     use peer::log_entry::{Blank, Normal, Payload as Kind};
     let payload = match &entry.payload {
         Payload::Blank => Kind::Blank(Blank {}),
+        Payload::Incomplete(_) => unreachable!("the network holds incomplete entries back"),
         Payload::Normal(proposal) => Kind::Normal(Normal {
             payload: proposal.payload.clone(),
             bodies: proposal.bodies.clone(),
@@ -289,7 +290,10 @@ mod tests {
         let at = |index| RaftLogId::new_term_index(3, index);
         let entries = vec![
             convert::Entry::new(at(8), EntryPayload::Blank),
-            convert::Entry::new(at(9), EntryPayload::Normal(AppData(Arc::new(proposal)))),
+            convert::Entry::new(
+                at(9),
+                EntryPayload::Normal(AppData { proposal: Arc::new(proposal), is_complete: true }),
+            ),
         ];
         let mut vote = openraft::Vote::new(3, 2);
         vote.committed = true;

@@ -22,7 +22,8 @@ use super::log::GroupLog;
 use super::overlay::Overlay;
 use super::reader::Reader;
 use super::recent::Recent;
-use super::snapshot::{SnapshotSource, Staged, StagingLock, remove_unfinished};
+use super::snapshot::SnapshotSource;
+use super::staging::{Staged, StagingLock, remove_unfinished};
 use super::{FatalHook, PanicGuard, StoreError, keys};
 use crate::clock::monotonic;
 use crate::id::GroupId;
@@ -70,6 +71,7 @@ struct Shared {
     live: LiveBodies,
     files: Option<Arc<dyn Files>>,
     staging: StagingLock,
+    log: Arc<GroupLog>,
 }
 
 /// The thread.
@@ -121,6 +123,7 @@ impl Applier {
             live: machine.live_bodies(),
             files: machine.files(),
             staging: StagingLock::default(),
+            log: log.clone(),
         });
         let worker = Worker {
             group,
@@ -194,8 +197,19 @@ impl Applier {
         database: &Database,
         format: u32,
     ) -> Result<Staged, StoreError> {
-        let Shared { group, files, staging, .. } = &*self.shared;
-        Staged::begin(database, *group, format, staging, files.as_deref())
+        let Shared { group, files, staging, log, .. } = &*self.shared;
+        let local = (log.clone(), self.applied_index());
+        Staged::begin(database, *group, local, format, staging, files.as_deref())
+    }
+
+    /// True while a snapshot is being received. The log must not grow meanwhile.
+    pub(crate) fn is_staging(&self) -> bool {
+        self.shared.staging.is_held()
+    }
+
+    /// The index of the last entry that is applied.
+    pub(crate) fn applied_index(&self) -> u64 {
+        index_of(self.shared.applied.lock().as_ref())
     }
 
     /// Replaces the state by a snapshot.
@@ -365,7 +379,7 @@ impl Worker {
                     });
                     Vec::new()
                 }
-                Payload::Normal(proposal) => {
+                Payload::Normal(proposal) | Payload::Incomplete(proposal) => {
                     let what = || format!("entry {} of {}", entry.id.index, self.group);
                     FORMATS.check(proposal.format, what)?;
                     applied.format = applied.format.max(proposal.format);

@@ -43,8 +43,10 @@ pub(crate) enum Write {
     Append(Vec<LogEntry>),
     /// Replaces the vote.
     Vote(proto::Vote),
-    /// Removes entries from this index on, with their bodies.
-    Truncate(u64),
+    /// Records an entry that this replica must have before it may lead, and with it a vote.
+    Floor(LogId, Option<proto::Vote>),
+    /// Removes these entries with their bodies. Bodies beyond them may belong to a snapshot.
+    Truncate(std::ops::Range<u64>),
     /// Removes records up to this entry. Bodies stay: the state may need them.
     Purge(LogId),
 }
@@ -60,7 +62,7 @@ impl Write {
         const SMALL: usize = 64;
         match self {
             Self::Append(entries) => entries.iter().map(LogEntry::size_bytes).sum(),
-            Self::Vote(_) | Self::Truncate(_) | Self::Purge(_) => SMALL,
+            Self::Vote(_) | Self::Floor(..) | Self::Truncate(_) | Self::Purge(_) => SMALL,
         }
     }
 }
@@ -213,11 +215,21 @@ fn stage(batch: &mut Batch<'_>, group: GroupId, write: &Write) {
             let key = keys::meta(group, keys::Meta::Vote);
             batch.put(Family::Meta, &key, &vote.encode_to_vec());
         }
-        Write::Truncate(from) => {
-            let end = keys::group_end(group);
-            batch.delete_range(Family::Log, &keys::log(group, *from), &end);
-            let first = BodyPart { index: *from, part: 0 };
-            batch.delete_range(Family::Body, &keys::body(group, first), &end);
+        Write::Floor(floor, vote) => {
+            let floor = proto::LogId::from(*floor).encode_to_vec();
+            batch.put(Family::Meta, &keys::meta(group, keys::Meta::Left), &floor);
+            if let Some(vote) = vote {
+                stage(batch, group, &Write::Vote(*vote));
+            }
+        }
+        Write::Truncate(range) => {
+            let body = |index| keys::body(group, BodyPart { index, part: 0 });
+            batch.delete_range(
+                Family::Log,
+                &keys::log(group, range.start),
+                &keys::group_end(group),
+            );
+            batch.delete_range(Family::Body, &body(range.start), &body(range.end));
         }
         Write::Purge(upto) => {
             let (from, to) = (keys::log(group, 0), keys::log(group, upto.index + 1));

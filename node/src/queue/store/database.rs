@@ -1,25 +1,31 @@
 //! The database: column families, and typed access to rows.
 
+mod bodies;
 mod cache;
 mod garbage;
+mod open;
 mod options;
+pub(crate) mod salvage;
+pub(crate) mod verify;
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
+use std::fs::File;
 use std::path::Path;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use prost::Message;
 use rocksdb::{
-    Cache, ColumnFamily, ColumnFamilyDescriptor, DB, Direction, FlushOptions, IteratorMode,
-    ReadOptions, WriteBatch, WriteOptions,
+    ColumnFamily, DB, Direction, FlushOptions, IteratorMode, ReadOptions, WriteBatch, WriteOptions,
 };
 
-use self::options::{database_options, family_options};
+pub(crate) use self::open::lock;
 use super::captures::Captures;
+use super::integrity::watermark::Watermark;
 use super::recent::Recents;
+use super::suspects::Suspects;
 use super::{StoreError, keys};
 use crate::id::GroupId;
+use crate::queue::damage::DamageLog;
 use crate::queue::machine::{BodyPart, Row, Table};
 
 /// A column family.
@@ -63,9 +69,6 @@ impl Family {
     }
 }
 
-/// Bytes of buffers that are read again from the write-ahead log within a moment.
-const SETTLED_BYTES: u64 = 16 << 20;
-
 /// Memory that the database may use.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
@@ -81,6 +84,8 @@ pub struct Sizes {
     /// Disk that applied entries of all logs may take, bodies included. They are kept so that a
     /// member that was away for a while needs no snapshot. While one catches up they may take more.
     pub log_bytes: u64,
+    /// File descriptors that RocksDB may keep open for table and blob files; -1 sets no limit.
+    pub max_open_files: i32,
 }
 
 impl Default for Sizes {
@@ -91,6 +96,7 @@ impl Default for Sizes {
             cache_bytes: 48 << 20,
             tail_bytes: 8 << 20,
             log_bytes: 2 << 30,
+            max_open_files: -1,
         }
     }
 }
@@ -109,29 +115,24 @@ pub(crate) struct Database {
     pub(crate) captures: Captures,
     /// What of the groups' states is not written yet.
     pub(crate) recents: Recents,
+    /// Bodies that could not be read.
+    pub(crate) suspects: Arc<Suspects>,
+    /// Where damage is reported.
+    pub(crate) damage: DamageLog,
+    watermark: Watermark,
+    /// The locked directory; released after the database is closed.
+    _lock: File,
 }
 
 impl Database {
-    /// Opens or creates the database in `dir`, which nobody else may read from then on: it holds
-    /// mail, passwords and the key of the cluster's authority, in files that RocksDB makes readable
-    /// for everybody.
-    pub(crate) fn open(dir: &Path, sizes: &Sizes) -> Result<Self, StoreError> {
-        // Who may read a directory of another owner is that one's to say.
-        let _not_ours = fs::set_permissions(dir, Permissions::from_mode(0o700));
-        let cache = Cache::new_lru_cache(sizes.cache_bytes);
-        let families = Family::ALL
-            .map(|f| ColumnFamilyDescriptor::new(f.name(), family_options(f, sizes, &cache)));
-        let db = DB::open_cf_descriptors(&database_options(), dir, families)
-            .map_err(StoreError::database("opening the database"))?;
-        let reading = ReadOptions::default();
-        Ok(Self {
-            db,
-            reading,
-            turn_bytes: sizes.body_buffer_bytes as u64 / 16 * 7,
-            collects: Mutex::new(false),
-            captures: Captures::default(),
-            recents: Recents::default(),
-        })
+    /// Its directory.
+    pub(crate) fn dir(&self) -> &Path {
+        self.db.path()
+    }
+
+    /// For `map_err` on calls of RocksDB; records the damage that an error reports.
+    fn failed(&self, context: &'static str) -> impl FnOnce(rocksdb::Error) -> StoreError {
+        move |error| open::failure(self.dir(), &self.damage, context, error)
     }
 
     fn family(&self, family: Family) -> &ColumnFamily {
@@ -141,7 +142,7 @@ impl Database {
     /// One row.
     pub(crate) fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let found = self.db.get_cf_opt(self.family(family), key, &self.reading);
-        found.map_err(StoreError::database("reading"))
+        found.map_err(self.failed("reading"))
     }
 
     /// One row, decoded.
@@ -216,7 +217,7 @@ impl Database {
             }
             rows.next();
         }
-        rows.status().map_err(StoreError::database("scanning"))
+        rows.status().map_err(self.failed("scanning"))
     }
 
     /// The last row with `from <= key < to`.
@@ -232,7 +233,7 @@ impl Database {
         let mut rows = self.db.iterator_cf_opt(self.family(family), options, IteratorMode::End);
         match rows.next() {
             Some(row) => {
-                let (key, value) = row.map_err(StoreError::database("scanning"))?;
+                let (key, value) = row.map_err(self.failed("scanning"))?;
                 Ok(Some(Row { key: key.into_vec(), value: value.into_vec() }))
             }
             None => Ok(None),
@@ -243,11 +244,13 @@ impl Database {
     /// written before: there is one write-ahead log.
     pub(crate) fn write(&self, batch: Batch<'_>, sync: bool) -> Result<(), StoreError> {
         let options = WriteOptions::default();
-        self.db.write_opt(batch.batch, &options).map_err(StoreError::database("writing"))?;
+        self.db.write_opt(batch.batch, &options).map_err(self.failed("writing"))?;
         if sync {
+            let written = self.db.latest_sequence_number();
             // A write with the option `sync` would hold up all other writers until the disk has
             // answered, and with them the states that apply what was synced before.
-            self.db.flush_wal(true).map_err(StoreError::database("syncing"))?;
+            self.db.flush_wal(true).map_err(self.failed("syncing"))?;
+            self.watermark.advance(written).map_err(StoreError::file(self.dir()))?;
         }
         Ok(())
     }
@@ -284,12 +287,6 @@ impl Database {
         Family::ALL.iter().filter_map(|family| size(*family)).sum()
     }
 
-    /// Writes all buffers to table files, so that the next start need not read the write-ahead log
-    /// again. Does nothing when that would not take long.
-    pub(crate) fn settle(&self) -> Result<(), StoreError> {
-        if self.unwritten_bytes() < SETTLED_BYTES { Ok(()) } else { self.write_buffers() }
-    }
-
     /// Is it time for another buffer of bodies?
     pub(crate) fn wants_turn(&self) -> Result<bool, StoreError> {
         Ok(self.of_bodies("rocksdb.cur-size-active-mem-table")? >= self.turn_bytes)
@@ -300,13 +297,13 @@ impl Database {
         let mut options = FlushOptions::default();
         options.set_wait(false);
         let begun = self.db.flush_cf_opt(self.family(Family::Body), &options);
-        begun.map_err(StoreError::database("writing a buffer out"))
+        begun.map_err(self.failed("writing a buffer out"))
     }
 
     fn write_buffers(&self) -> Result<(), StoreError> {
         Family::ALL.into_iter().try_for_each(|family| {
             let flushed = self.db.flush_cf(self.family(family));
-            flushed.map_err(StoreError::database("writing buffers out"))
+            flushed.map_err(self.failed("writing buffers out"))
         })
     }
 
@@ -324,7 +321,7 @@ impl Database {
         let (from, to) = (group.0.to_be_bytes(), keys::group_end(group));
         for family in Family::ALL.into_iter().filter(|family| *family != Family::Meta) {
             let handle = self.family(family);
-            self.db.flush_cf(handle).map_err(StoreError::database("writing buffers out"))?;
+            self.db.flush_cf(handle).map_err(self.failed("writing buffers out"))?;
             self.db.compact_range_cf(handle, Some(from), Some(to));
         }
         Ok(())
@@ -397,16 +394,22 @@ impl Frozen<'_> {
     pub(crate) fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.snapshot
             .get_cf(self.database.family(family), key)
-            .map_err(StoreError::database("reading a snapshot"))
+            .map_err(self.database.failed("reading a snapshot"))
     }
 
-    /// The bytes of a part of a body.
+    /// The bytes of a part of a body; `None` if it is absent or its blob file is damaged.
     pub(crate) fn body(
         &self,
         group: GroupId,
         part: BodyPart,
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        self.get(Family::Body, &keys::body(group, part))
+        let family = self.database.family(Family::Body);
+        self.database.unless_damaged(self.snapshot.get_cf(family, keys::body(group, part)))
+    }
+
+    /// The suspects of the database.
+    pub(crate) fn suspects(&self) -> &Suspects {
+        &self.database.suspects
     }
 
     /// Rows with `from <= key < to`, at most `limit` of them and little more than `bytes`.
@@ -427,7 +430,7 @@ impl Frozen<'_> {
             if rows.len() >= limit || size >= bytes {
                 break;
             }
-            let (key, value) = row.map_err(StoreError::database("scanning a snapshot"))?;
+            let (key, value) = row.map_err(self.database.failed("scanning a snapshot"))?;
             size += key.len() + value.len();
             rows.push(Row { key: key.into_vec(), value: value.into_vec() });
         }

@@ -60,6 +60,9 @@ pub(crate) enum Payload {
     Blank,
     /// Something for the machine.
     Normal(Arc<Proposal>),
+    /// The same, with an empty part in place of each body part that is damaged on this node. It can
+    /// be applied, but must not be replicated.
+    Incomplete(Arc<Proposal>),
     /// A change of members.
     Membership(Arc<proto::Membership>),
 }
@@ -82,7 +85,7 @@ impl LogEntry {
             + OF_BODY * self.bodies().len()
             + match &self.payload {
                 Payload::Blank => 0,
-                Payload::Normal(proposal) => proposal.size_bytes(),
+                Payload::Normal(proposal) | Payload::Incomplete(proposal) => proposal.size_bytes(),
                 Payload::Membership(membership) => 64 * membership.nodes.len(),
             }
     }
@@ -90,7 +93,7 @@ impl LogEntry {
     /// The parts of bodies that are kept apart from the record.
     pub(crate) fn bodies(&self) -> &[Bytes] {
         match &self.payload {
-            Payload::Normal(proposal) => &proposal.bodies,
+            Payload::Normal(proposal) | Payload::Incomplete(proposal) => &proposal.bodies,
             Payload::Blank | Payload::Membership(_) => &[],
         }
     }
@@ -100,9 +103,9 @@ impl LogEntry {
         use proto::log_record::{Blank, Normal, Payload as Kind};
         let payload = match &self.payload {
             Payload::Blank => Kind::Blank(Blank {}),
-            Payload::Normal(proposal) => Kind::Normal(Normal {
+            Payload::Normal(proposal) | Payload::Incomplete(proposal) => Kind::Normal(Normal {
                 payload: proposal.payload.clone(),
-                bodies: proposal.bodies.iter().map(body_part).collect(),
+                bodies: proposal.bodies.iter().map(|bytes| body_part(bytes)).collect(),
                 format: proposal.format,
             }),
             Payload::Membership(membership) => Kind::Membership(membership.as_ref().clone()),
@@ -110,11 +113,11 @@ impl LogEntry {
         proto::LogRecord { term: self.id.term, payload: Some(payload) }
     }
 
-    /// Joins a record with the bytes of its bodies, which `body` reads by number.
+    /// Joins a record with the bytes of its bodies, which `body` reads by number and checks.
     pub(crate) fn from_record(
         index: u64,
         record: proto::LogRecord,
-        mut body: impl FnMut(u16) -> Result<Option<Vec<u8>>, StoreError>,
+        mut body: impl FnMut(u16, &proto::BodyPart) -> Result<Option<Vec<u8>>, StoreError>,
     ) -> Result<Self, StoreError> {
         use proto::log_record::Payload as Kind;
         let damaged = |what: &str| StoreError::Damaged(format!("{what} of log entry {index}"));
@@ -123,21 +126,22 @@ impl LogEntry {
             Kind::Membership(membership) => Payload::Membership(Arc::new(membership)),
             Kind::Normal(normal) => {
                 let mut bodies = Vec::with_capacity(normal.bodies.len());
+                let mut is_complete = true;
                 for (number, expected) in (0..).zip(&normal.bodies) {
-                    let bytes = Bytes::from(body(number)?.ok_or_else(|| damaged("a body"))?);
-                    if body_part(&bytes) != *expected {
-                        return Err(damaged("checksum of a body"));
-                    }
-                    bodies.push(bytes);
+                    let bytes = body(number, expected)?;
+                    is_complete &= bytes.is_some();
+                    bodies.push(Bytes::from(bytes.unwrap_or_default()));
                 }
                 let (format, payload) = (normal.format, normal.payload);
-                Payload::Normal(Arc::new(Proposal { format, payload, bodies }))
+                let proposal = Arc::new(Proposal { format, payload, bodies });
+                if is_complete { Payload::Normal(proposal) } else { Payload::Incomplete(proposal) }
             }
         };
         Ok(Self { id: LogId { term: record.term, index }, payload })
     }
 }
 
-fn body_part(bytes: &Bytes) -> proto::BodyPart {
+/// The size and checksum of a part of a body.
+pub(crate) fn body_part(bytes: &[u8]) -> proto::BodyPart {
     proto::BodyPart { size_bytes: bytes.len() as u64, crc32: crc32fast::hash(bytes) }
 }

@@ -22,6 +22,7 @@ pub(crate) const SIZES: Sizes = Sizes {
     cache_bytes: 4 << 20,
     tail_bytes: 1 << 20,
     log_bytes: 1 << 30,
+    max_open_files: -1,
 };
 
 /// The threads of a store; they end when it is dropped.

@@ -53,6 +53,11 @@ pub(crate) fn body(group: GroupId, part: BodyPart) -> [u8; 14] {
     key
 }
 
+/// The group under which bodies of an incoming snapshot wait while the log uses their keys.
+pub(crate) const fn staging_group(group: GroupId) -> GroupId {
+    GroupId(group.0 | 1 << 31)
+}
+
 /// The first key of the next group in the log and body families.
 pub(crate) fn group_end(group: GroupId) -> [u8; 4] {
     (group.0 + 1).to_be_bytes()
@@ -97,6 +102,9 @@ pub(crate) fn meta(group: GroupId, kind: Meta) -> Vec<u8> {
 
 /// The row that says what the database was made with.
 pub(crate) const IDENTITY: &[u8] = b"identity";
+
+/// The row that says when the store was last stopped cleanly.
+pub(crate) const STOPPED_AT: &[u8] = b"stopped";
 
 #[cfg(test)]
 mod tests {

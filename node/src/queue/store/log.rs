@@ -4,6 +4,9 @@
 //! storage and applied, and more than the tail's share of bytes is there; when the state lags far
 //! behind, also before it is applied.
 
+mod disk;
+mod recovery;
+
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::pin::pin;
@@ -13,6 +16,8 @@ use convoy_proto::storage as proto;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+pub(crate) use self::disk::{expected_part, verify_entries};
+use self::disk::{index_of, read};
 use super::committer::{Committer, Done, Write};
 use super::database::{Database, Family, decode};
 use super::entry::{LogEntry, LogId};
@@ -20,7 +25,6 @@ use super::reader::Reader;
 use super::weight::Weight;
 use super::{StoreError, keys};
 use crate::id::GroupId;
-use crate::queue::machine::BodyPart;
 
 /// A state that waits, perhaps for room on a disk, does not keep more than so many shares of the log
 /// in memory.
@@ -52,6 +56,8 @@ pub(crate) struct GroupLog {
     synced: Arc<Notify>,
     /// Entries up to this one are kept for no replica.
     given_up: watch::Sender<u64>,
+    /// Held by a truncation, and shared by repairs of bodies, which must not outlive their entries.
+    truncating: tokio::sync::RwLock<()>,
 }
 
 #[derive(Default)]
@@ -77,8 +83,14 @@ struct Tail {
     /// The first entry that a member lacks of those that answer, where this node leads them.
     lacking: Option<u64>,
     weight: Weight,
-    /// The last entry of an earlier replica of the group, which was removed from here.
+    /// The last entry that an earlier replica on this node may have acknowledged.
     left: Option<LogId>,
+    /// The earlier replica was lost, and its vote and last entry are not known yet.
+    is_rejoining: bool,
+    /// No entry beyond this one has been in the log since it was opened.
+    highest: u64,
+    /// Counts appends and removals of the whole log.
+    changes: u64,
 }
 
 impl GroupLog {
@@ -118,11 +130,20 @@ impl GroupLog {
             durable: last.map_or(0, |l| l.index),
             weight: Weight::estimate(group, database, first..last.map_or(0, |l| l.index + 1))?,
             left: left.map(LogId::from),
+            highest: last.map_or(0, |l| l.index),
             ..Tail::default()
         };
         let (tail, synced) = (Arc::new(Mutex::new(tail)), Arc::default());
         let given_up = watch::Sender::new(0);
-        Ok(Self { group, committer, reader, tail, synced, given_up })
+        Ok(Self {
+            group,
+            committer,
+            reader,
+            tail,
+            synced,
+            given_up,
+            truncating: tokio::sync::RwLock::default(),
+        })
     }
 
     /// Where the log begins and ends.
@@ -144,14 +165,14 @@ impl GroupLog {
     /// Is there as much as there ever was? Else this node must not lead.
     pub(crate) fn is_whole(&self) -> bool {
         let tail = self.tail.lock();
-        tail.left <= tail.extent.last
+        !tail.is_rejoining && tail.left <= tail.extent.last
     }
 
     /// Forgets all but the vote: log and bodies were removed from the database, and nobody writes.
     pub(crate) fn clear(&self, left: Option<LogId>) {
         let mut tail = self.tail.lock();
-        let Tail { vote, limit_bytes, .. } = *tail;
-        *tail = Tail { vote, limit_bytes, left, ..Tail::default() };
+        let Tail { vote, limit_bytes, changes, .. } = *tail;
+        *tail = Tail { vote, limit_bytes, left, changes: changes + 1, ..Tail::default() };
     }
 
     /// Replaces the vote; it is on stable storage afterwards.
@@ -210,8 +231,9 @@ impl GroupLog {
     /// Removes all entries after this index.
     pub(crate) async fn truncate_after(&self, after: Option<LogId>) -> Result<(), StoreError> {
         let from = after.map_or(0, |a| a.index + 1);
-        self.tail.lock().truncate(from, after);
-        self.committer.write(self.group, Write::Truncate(from)).await?;
+        let _no_repairs = self.truncating.write().await;
+        let end = self.tail.lock().truncate(from, after);
+        self.committer.write(self.group, Write::Truncate(from..end)).await?;
         let mut tail = self.tail.lock();
         tail.durable = tail.durable.min(from.saturating_sub(1));
         Ok(())
@@ -334,6 +356,8 @@ impl Tail {
                 self.first = entry.id.index;
             }
             self.extent.last = Some(entry.id);
+            self.highest = self.highest.max(entry.id.index);
+            self.changes += 1;
             self.bytes += entry.size_bytes();
             self.weight.add(entry.id.index, entry.size_bytes() as u64);
             self.entries.push_back(entry.clone());
@@ -363,7 +387,9 @@ impl Tail {
         }
     }
 
-    fn truncate(&mut self, from: u64, last: Option<LogId>) {
+    /// Returns the index after the last entry that the log had.
+    fn truncate(&mut self, from: u64, last: Option<LogId>) -> u64 {
+        let end = self.extent.last.map_or(0, |l| l.index + 1);
         while self.entries.back().is_some_and(|e| e.id.index >= from) {
             if let Some(entry) = self.entries.pop_back() {
                 self.bytes -= entry.size_bytes();
@@ -372,6 +398,7 @@ impl Tail {
         if self.extent.last.is_some_and(|l| l.index >= from) {
             self.extent.last = last.or(self.extent.purged);
         }
+        end
     }
 
     fn purge(&mut self, upto: LogId) {
@@ -423,48 +450,6 @@ impl Tail {
         }
         (if on_disk.is_empty() { 0..0 } else { on_disk }, entries)
     }
-}
-
-/// Reads entries and their bodies. Entries that were removed meanwhile are absent.
-fn read(
-    database: &Database,
-    group: GroupId,
-    range: Range<u64>,
-    limit_bytes: usize,
-) -> Result<Vec<LogEntry>, StoreError> {
-    let (from, to) = (keys::log(group, range.start), keys::log(group, range.end));
-    let (mut entries, mut size) = (Vec::new(), 0);
-    let mut failure = None;
-    database.each(Family::Log, &from, &to, |key, value| {
-        match read_entry(database, group, key, value) {
-            Ok(entry) => {
-                size += entry.size_bytes();
-                entries.push(entry);
-                size < limit_bytes
-            }
-            Err(error) => {
-                failure = Some(error);
-                false
-            }
-        }
-    })?;
-    failure.map_or(Ok(entries), Err)
-}
-
-fn read_entry(
-    database: &Database,
-    group: GroupId,
-    key: &[u8],
-    value: &[u8],
-) -> Result<LogEntry, StoreError> {
-    let index = index_of(group, key)?;
-    LogEntry::from_record(index, decode(value)?, |part| {
-        database.get(Family::Body, &keys::body(group, BodyPart { index, part }))
-    })
-}
-
-fn index_of(group: GroupId, key: &[u8]) -> Result<u64, StoreError> {
-    keys::log_index(key).ok_or_else(|| StoreError::Damaged(format!("key in the log of {group}")))
 }
 
 #[cfg(test)]

@@ -11,12 +11,15 @@ mod changes;
 pub(crate) mod committer;
 pub mod database;
 pub(crate) mod entry;
+pub(crate) mod integrity;
 pub(crate) mod keys;
 pub(crate) mod log;
 pub(crate) mod overlay;
 pub(crate) mod reader;
 pub(crate) mod recent;
 pub(crate) mod snapshot;
+pub(crate) mod staging;
+pub(crate) mod suspects;
 pub(crate) mod threads;
 mod weight;
 
@@ -51,7 +54,7 @@ pub enum StoreError {
     /// A machine's own files cannot be read or written.
     #[error("{0}")]
     Files(String),
-    /// Another snapshot of the group is on its way in.
+    /// Another snapshot of the group is on its way in; at opening, another process has the store.
     #[error("another snapshot is being received")]
     Busy,
     /// The store is closed.
@@ -63,6 +66,11 @@ impl StoreError {
     /// For `map_err` on calls of RocksDB.
     pub(crate) fn database(context: &'static str) -> impl FnOnce(rocksdb::Error) -> Self {
         move |error| Self::Database { context, message: error.into_string() }
+    }
+
+    /// For `map_err` on operations on a file or directory.
+    pub(crate) fn file(path: &std::path::Path) -> impl FnOnce(std::io::Error) -> Self {
+        move |error| Self::Files(format!("{}: {error}", path.display()))
     }
 }
 

@@ -46,6 +46,13 @@ impl<'a> Overlay<'a> {
         [self.prefix.as_slice(), key].concat()
     }
 
+    /// Writes the changes, not synced. For a database on which no applier runs.
+    pub(crate) fn write(self) -> Result<(), StoreError> {
+        let mut batch = self.database.batch();
+        self.changes.write_to(self.prefix, &mut batch);
+        self.database.write(batch, false)
+    }
+
     /// Gives the changes.
     pub(super) fn into_changes(self) -> StateChanges {
         self.changes

@@ -2,8 +2,8 @@
 //! machine keeps, as a stream of chunks.
 //!
 //! A snapshot is nothing but a moment of the database: taking one writes nothing and copies
-//! nothing. A thread holds it and reads chunks when it is asked. The receiver writes them under
-//! the next epoch of keys, so that installing the whole is one small write. A machine's files are
+//! nothing. A thread holds it and reads chunks when it is asked. The receiver writes them beside
+//! its state ([`super::staging`]). A machine's files are
 //! held after the state and installed before it: they may be ahead of it and are never behind.
 
 use std::sync::Arc;
@@ -12,14 +12,13 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 
 use convoy_proto::storage as proto;
-use parking_lot::Mutex;
 
 use super::database::{Database, Family, Frozen, decode};
 use super::overlay::FrozenView;
 use super::{StoreError, keys};
 use crate::id::GroupId;
 use crate::queue::machine::{
-    BodyPart, FilePart, Files, HeldFiles, LiveBodies, MachineError, ReceivedFiles, Row, Table,
+    BodyPart, FilePart, Files, HeldFiles, LiveBodies, MachineError, Row, Table,
 };
 
 /// Bytes in a chunk; a single row may be longer.
@@ -133,7 +132,7 @@ fn hold(
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
-fn of_files(error: MachineError) -> StoreError {
+pub(super) fn of_files(error: MachineError) -> StoreError {
     StoreError::Files(error.to_string())
 }
 
@@ -217,9 +216,13 @@ fn send_bodies(
 ) -> Result<(), Stop> {
     let (mut bodies, mut size) = (Vec::new(), 0);
     for part in parts {
-        let bytes = frozen
-            .body(group, *part)?
-            .ok_or_else(|| StoreError::Damaged(format!("body {part:?} of {group} is missing")))?;
+        let Some(bytes) = frozen.body(group, *part)? else {
+            // The next snapshot has the repaired body, or its tombstone.
+            frozen.suspects().add((group, *part), None);
+            let what =
+                format!("part {} of entry {} of {group} is under repair", part.part, part.index);
+            return Err(StoreError::Damaged(what).into());
+        };
         size += bytes.len();
         bodies.push((*part, bytes));
         if size >= CHUNK_BYTES {
@@ -232,133 +235,4 @@ fn send_bodies(
         chunks.send(Ok(Chunk::Bodies(bodies))).map_err(|_| Stop::Dropped)?;
     }
     Ok(())
-}
-
-/// Only one snapshot at a time is written to the next epoch of a group.
-#[derive(Clone, Default)]
-pub(crate) struct StagingLock(Arc<AtomicBool>);
-
-struct StagingGuard(StagingLock);
-
-impl Drop for StagingGuard {
-    fn drop(&mut self) {
-        self.0.0.store(false, Ordering::Release);
-    }
-}
-
-/// A snapshot on its way in, under the next epoch. Methods block.
-pub(crate) struct Staged {
-    group: GroupId,
-    epoch: u16,
-    /// The newest format in it.
-    format: u32,
-    /// Dropped before the guard: the next snapshot writes to the same place.
-    files: Option<Mutex<Box<dyn ReceivedFiles>>>,
-    _guard: StagingGuard,
-}
-
-impl Staged {
-    /// Begins with an empty next epoch. Refused while another snapshot is on its way in.
-    pub(crate) fn begin(
-        database: &Database,
-        group: GroupId,
-        format: u32,
-        lock: &StagingLock,
-        files: Option<&dyn Files>,
-    ) -> Result<Self, StoreError> {
-        if lock.0.swap(true, Ordering::AcqRel) {
-            return Err(StoreError::Busy);
-        }
-        let guard = StagingGuard(lock.clone());
-        let files = files.map(Files::receive).transpose().map_err(of_files)?.map(Mutex::new);
-        let epoch = database
-            .epoch(group)?
-            .checked_add(1)
-            .ok_or_else(|| StoreError::Damaged(format!("{group} has used all epochs")))?;
-        let mut batch = database.batch();
-        batch.delete_state(group, epoch);
-        batch.put_number(group, keys::Meta::Staging, epoch.into());
-        database.write(batch, false)?;
-        Ok(Self { group, epoch, format, files, _guard: guard })
-    }
-
-    /// Writes a chunk.
-    pub(crate) fn write(&self, database: &Database, chunk: &Chunk) -> Result<(), StoreError> {
-        let mut batch = database.batch();
-        match chunk {
-            Chunk::Rows(table, rows) => {
-                let prefix = keys::state(self.group, self.epoch);
-                for row in rows {
-                    let key = [prefix.as_slice(), &row.key].concat();
-                    batch.put(Family::Table(*table), &key, &row.value);
-                }
-            }
-            Chunk::Bodies(bodies) => {
-                for (part, bytes) in bodies {
-                    batch.put(Family::Body, &keys::body(self.group, *part), bytes);
-                }
-            }
-            Chunk::File(part) => {
-                let files = self
-                    .files
-                    .as_ref()
-                    .ok_or_else(|| StoreError::Damaged(format!("{} keeps no files", self.group)))?;
-                return files.lock().write(part).map_err(of_files);
-            }
-        }
-        database.write(batch, false)
-    }
-
-    /// Writes all chunks of a source.
-    pub(crate) fn write_all(
-        &self,
-        database: &Database,
-        source: &SnapshotSource,
-    ) -> Result<(), StoreError> {
-        while let Some(chunk) = source.next_chunk() {
-            self.write(database, &chunk?)?;
-        }
-        self.complete()
-    }
-
-    /// All chunks are written. An error when the machine's files are not all there: to be called
-    /// before the snapshot is handed on, while it can still be refused. Blocks.
-    pub(crate) fn complete(&self) -> Result<(), StoreError> {
-        self.files.as_ref().map_or(Ok(()), |files| files.lock().complete().map_err(of_files))
-    }
-
-    /// Makes the staged epoch the state: one synced write. Gives the epoch and what is noted of it.
-    pub(crate) fn install(
-        self,
-        database: &Database,
-        applied: proto::Applied,
-    ) -> Result<(u16, proto::Applied), StoreError> {
-        use prost::Message as _;
-        let group = self.group;
-        let applied = proto::Applied { format: self.format, ..applied };
-        let mut batch = database.batch();
-        let key = keys::meta(group, keys::Meta::Applied(self.epoch));
-        batch.put(Family::Meta, &key, &applied.encode_to_vec());
-        batch.put_number(group, keys::Meta::Epoch, self.epoch.into());
-        // Bodies of the old state that the new one does not need are found by the next sweep.
-        batch.put_number(group, keys::Meta::Swept, 0);
-        batch.delete(Family::Meta, &keys::meta(group, keys::Meta::Staging));
-        database.write(batch, true)?;
-        let mut batch = database.batch();
-        batch.delete_state(group, self.epoch - 1);
-        database.write(batch, false)?;
-        Ok((self.epoch, applied))
-    }
-}
-
-/// Removes what a snapshot that was not finished left behind. Called at start.
-pub(crate) fn remove_unfinished(database: &Database, group: GroupId) -> Result<(), StoreError> {
-    let Some(epoch) = database.number(group, keys::Meta::Staging)? else { return Ok(()) };
-    let epoch = u16::try_from(epoch)
-        .map_err(|_| StoreError::Damaged(format!("staged epoch of {group}")))?;
-    let mut batch = database.batch();
-    batch.delete_state(group, epoch);
-    batch.put_number(group, keys::Meta::Swept, 0);
-    batch.delete(Family::Meta, &keys::meta(group, keys::Meta::Staging));
-    database.write(batch, false)
 }

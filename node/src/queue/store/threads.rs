@@ -35,9 +35,9 @@ impl Threads {
             threads.committer.stop();
         };
         spawn_blocking(write).await?;
-        // Nothing is lost without it: the next start only takes longer.
-        if let Err(error) = reader.read(|database| database.settle()).await {
-            tracing::warn!("The next start will take longer: {error}.");
+        // Nothing is lost without it: the next start reads the WAL.
+        if let Err(error) = reader.read(|database| database.flush_for_stop()).await {
+            tracing::warn!("cannot flush the store; the next start will read its WAL: {error}");
         }
         let threads = Arc::clone(self);
         spawn_blocking(move || threads.readers.stop()).await

@@ -28,7 +28,8 @@ impl Database {
         let all = self.of_bodies("rocksdb.live-blob-file-size")?;
         let garbage = self.of_bodies("rocksdb.live-blob-file-garbage-size")?;
         let needed = all.saturating_sub(garbage);
-        let yes = pays(garbage, needed, free_bytes.saturating_sub(self.unwritten_bytes()));
+        let yes = self.suspects.files().is_empty()
+            && pays(garbage, needed, free_bytes.saturating_sub(self.unwritten_bytes()));
         // While finished bodies are dropped, that is left to the next look.
         self.collects.try_lock().map_or(Ok(()), |mut collects| self.collect(&mut collects, yes))
     }
@@ -43,6 +44,16 @@ impl Database {
             self.collect(&mut collects, false)?;
             self.compact_bodies();
         }
+        Ok(())
+    }
+
+    /// Drops the replaced versions of bodies without reading them, so that garbage collection cannot
+    /// meet a damaged one later.
+    pub(crate) fn drop_replaced(&self) -> Result<(), StoreError> {
+        let mut collects = self.collects.lock();
+        self.collect(&mut collects, false)?;
+        self.db.flush_cf(self.family(Family::Body)).map_err(self.failed("flushing"))?;
+        self.compact_bodies();
         Ok(())
     }
 

@@ -14,7 +14,7 @@ const TABLE_BYTES: u64 = 16 << 20;
 /// Seconds before one of them is written again only because nothing lies below it. Most are gone by then.
 const AT_THE_BOTTOM_S: u32 = 3600;
 
-pub(super) fn database_options() -> Options {
+pub(super) fn database_options(sizes: &Sizes) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
@@ -28,6 +28,9 @@ pub(super) fn database_options() -> Options {
     options.set_max_log_file_size(4 << 20);
     options.set_stats_dump_period_sec(3600);
     options.set_paranoid_checks(true);
+    options.set_max_open_files(sizes.max_open_files);
+    // RocksDB then notices a closed WAL file that is missing or short; `integrity` checks the open one.
+    options.set_track_and_verify_wals_in_manifest(true);
     // What was recovered after a crash must be a prefix of what was written: a later row is
     // never kept without an earlier one.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
