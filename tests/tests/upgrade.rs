@@ -119,7 +119,7 @@ async fn mixed(trial: &mut Trial, source: &Source, next: &Path) -> Result<()> {
     let warned = format!("members run different programs: {OLD} on n1 n2, {OLD}+next on n3");
     ensure!(status.contains(&warned), "{status}");
     ensure!(
-        status.contains("Level: 1; an upgrade to 2 is under way, not yet on n1 n2"),
+        status.contains("Level: 2; an upgrade to 3 is under way, not yet on n1 n2"),
         "{status}"
     );
     for from in [old, 1] {
@@ -131,8 +131,8 @@ async fn mixed(trial: &mut Trial, source: &Source, next: &Path) -> Result<()> {
 
     let refused = trial.cluster.mtactl(new, &["cluster", "upgrade", "--finish"]).await;
     let said = refused.err().context("an upgrade was finished with old members")?.to_string();
-    let too_old = format!("n1 is too old: {OLD} reads format 1, and not 2");
-    for expected in [too_old.as_str(), "n2 is too old", "the level stays 1"] {
+    let too_old = format!("n1 is too old: {OLD} reads formats 1 to 2, and not 3");
+    for expected in [too_old.as_str(), "n2 is too old", "the level stays 2"] {
         ensure!(said.contains(expected), "{said}");
     }
 
@@ -145,7 +145,10 @@ async fn no_way_back(cluster: &mut Cluster, next: &Path) -> Result<()> {
     cluster.terminate(1).await?;
     let refused = cluster.restart_as(1, None).await;
     let said = format!("{:#}", refused.err().context("an old program started")?);
-    ensure!(said.contains(&format!("is in format 2, and mtad {OLD} reads format 1")), "{said}");
+    ensure!(
+        said.contains(&format!("is in format 3, and mtad {OLD} reads formats 1 to 2")),
+        "{said}"
+    );
     ensure!(said.contains("install that version here"), "{said}");
     cluster.restart_as(1, Some(next.to_owned())).await?;
     cluster.wait_healthy().await
@@ -165,14 +168,14 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() -> Result<()> {
     let dry = json(&trial.cluster, &["cluster", "upgrade", "--finish", "--dry-run"]).await?;
     assert_eq!(
         (&dry["data"]["level"], &dry["data"]["raised"]),
-        (&1.into(), &false.into()),
+        (&2.into(), &false.into()),
         "{dry}"
     );
     let done = json(&trial.cluster, &["cluster", "upgrade", "--finish"]).await?;
-    assert_eq!((&done["data"]["level"], &done["data"]["raised"]), (&2.into(), &true.into()));
+    assert_eq!((&done["data"]["level"], &done["data"]["raised"]), (&3.into(), &true.into()));
     mail_flows(&trial, &source, None).await?;
     let status = json(&trial.cluster, &["cluster", "status"]).await?;
-    assert_eq!(status["data"]["level"], 2, "{status}");
+    assert_eq!(status["data"]["level"], 3, "{status}");
     no_way_back(&mut trial.cluster, &next).await?;
     mail_flows(&trial, &source, None).await?;
 
@@ -192,7 +195,7 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() -> Result<()> {
     // A node that is too old does not get in, either.
     let refused = trial.cluster.join().await;
     let said = format!("{:#}", refused.err().context("an old program joined")?);
-    ensure!(said.contains("the cluster uses format 2"), "{said}");
+    ensure!(said.contains("the cluster uses format 3"), "{said}");
     Ok(())
 }
 
@@ -262,13 +265,16 @@ async fn a_store_goes_to_the_next_version_and_back_until_the_level_is_raised() -
 
     let node = alone.start(Some(&next)).await?;
     let done = mtactl(&node.directory, &["cluster", "upgrade", "--finish"]).await?;
-    ensure!(done.contains("The level is 2 now."), "{done}");
+    ensure!(done.contains("The level is 3 now."), "{done}");
     alone.empty(&node).await?;
     alone.fill(&node).await?;
     node.stop().await?;
     let refused = alone.start(None).await;
     let said = format!("{:#}", refused.err().context("an old program started")?);
-    ensure!(said.contains(&format!("is in format 2, and mtad {OLD} reads format 1")), "{said}");
+    ensure!(
+        said.contains(&format!("is in format 3, and mtad {OLD} reads formats 1 to 2")),
+        "{said}"
+    );
     let node = alone.start(Some(&next)).await?;
     alone.empty(&node).await?;
     node.stop().await

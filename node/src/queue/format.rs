@@ -10,7 +10,7 @@ use std::fmt;
 pub const OLDEST_FORMAT: u32 = 1;
 /// The newest one. The feature `next-format` makes a program that is one ahead, for the test that
 /// upgrades a running cluster.
-pub const FORMAT: u32 = if cfg!(feature = "next-format") { 2 } else { 1 };
+pub const FORMAT: u32 = if cfg!(feature = "next-format") { 3 } else { 2 };
 
 /// A range of formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

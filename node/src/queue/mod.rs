@@ -25,6 +25,7 @@ mod index;
 mod inspect;
 mod leaders;
 mod leaving;
+mod level;
 mod local;
 pub mod machine;
 mod membership;

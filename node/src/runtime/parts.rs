@@ -98,6 +98,7 @@ impl Parts {
     ) -> Result<(Arc<Self>, Tasks)> {
         let runtime = threads.runtime().clone();
         let Opened { path, credentials, foundation, peers, queue, config, in_force } = opened;
+        init_level(&queue, &runtime).await?;
         let started_with = Arc::new(config);
         let config = Arc::new(ArcSwap::new(Arc::clone(&started_with)));
 
@@ -194,6 +195,13 @@ impl Parts {
             *state = RunState::Running;
         }
     }
+}
+
+/// Starts a new store at the newest level, before any mail is accepted.
+async fn init_level(queue: &Arc<Queue>, runtime: &Handle) -> Result<()> {
+    let queue = Arc::clone(queue);
+    let raised = runtime.spawn(async move { queue.init_level().await }).await;
+    raised.context("the runtime ended")?.context("cannot set the level of the new store")
 }
 
 /// To be called within the multi-thread runtime.
