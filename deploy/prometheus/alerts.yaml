@@ -66,6 +66,33 @@ groups:
             old accounting and log files fill the disk.
           next: mtactl show topqueues
 
+      - alert: ConvoyFileDamaged
+        expr: convoy_damaged_files{state="repairing"} == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.file }} on {{ $labels.instance }} is damaged and not repaired yet"
+          description: >-
+            The node is getting a good copy, and the cluster has one copy less until then. Stop no other
+            node; bring back any that is down.
+          next: mtactl status
+
+      - alert: ConvoyDataLost
+        expr: convoy_damaged_files{state="lost"} == 1
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.file }} on {{ $labels.instance }} is damaged and cannot be repaired"
+          description: No good copy exists. The log of the node says what is lost. Check the disk.
+          next: mtactl status
+
+      - alert: ConvoyFileRepaired
+        expr: convoy_damaged_files{state="repaired"} == 1
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.file }} on {{ $labels.instance }} was damaged and is repaired"
+          description: Nothing is lost, but the disk may be failing. Check it and the kernel log.
+          next: mtactl status
+
       - alert: ConvoySendsNothing
         expr: |
           delta(convoy_queue_recipients[30m]) > 100

@@ -3,6 +3,15 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+use crate::admin::DamagedFile;
+
+/// A damaged file as one sentence.
+#[must_use]
+pub fn damaged_file(file: &DamagedFile) -> String {
+    let DamagedFile { node, kind, path, problem, repair } = file;
+    format!("Damaged {kind} file on n{node} ({repair}): {path}: {problem}")
+}
+
 /// `YYYY-MM-DD HH:MM:SS` in the local zone; nothing for 0.
 #[must_use]
 pub fn time(at_ms: u64) -> String {

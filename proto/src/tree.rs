@@ -6,8 +6,8 @@
 use serde_json::{Value, json};
 
 use crate::admin::{
-    Connections, DomainRow, EventKind, JobRow, ListEnd, Missing, QueueMode, QueueRow, QueueTotals,
-    RunState, StatusReply, Traffic, TrafficWindows, Tunnels, VmtaRow,
+    Connections, DamagedFile, DomainRow, EventKind, JobRow, ListEnd, Missing, QueueMode, QueueRow,
+    QueueTotals, RunState, StatusReply, Traffic, TrafficWindows, Tunnels, VmtaRow,
 };
 use crate::format::{kb, time_zoned};
 
@@ -77,7 +77,23 @@ pub fn status(reply: &StatusReply) -> Value {
         },
         "node": reply.nodes.iter().map(status).collect::<Vec<_>>(),
         "missing": missing(&reply.missing),
+        "damage": damage(&reply.damage),
     })
+}
+
+/// Damaged files, each with the name of its node.
+#[must_use]
+pub fn damage(files: &[DamagedFile]) -> Value {
+    let entry = |file: &DamagedFile| {
+        json!({
+            "node": format!("n{}", file.node),
+            "kind": file.kind,
+            "path": file.path,
+            "problem": file.problem,
+            "repair": file.repair,
+        })
+    };
+    files.iter().map(entry).collect()
 }
 
 fn of_traffic(traffic: Option<Traffic>) -> Value {

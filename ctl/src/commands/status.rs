@@ -3,9 +3,10 @@
 use std::fmt::Write as _;
 
 use convoy_proto::admin::{
-    AcctReplica, AcctStatusRequest, Connections, Missing, QueueTotals, StatusReply, StatusRequest,
-    Traffic, TrafficBoth, TrafficWindows, VersionReply, VersionRequest,
+    AcctReplica, AcctStatusRequest, Connections, DamagedFile, Missing, QueueTotals, StatusReply,
+    StatusRequest, Traffic, TrafficBoth, TrafficWindows, VersionReply, VersionRequest,
 };
+use convoy_proto::format::damaged_file;
 use convoy_proto::tree::{self, run_state};
 use serde_json::json;
 
@@ -90,7 +91,14 @@ fn text(reply: &StatusReply) -> String {
     if !store.refusing.is_empty() {
         line(format!("\nNo mail is accepted: {}", plain(&store.refusing)));
     }
-    text + &nodes_text(reply)
+    text + &nodes_text(reply) + &damage_text(&reply.damage)
+}
+
+/// An empty line and a line per damaged file; nothing when there is none.
+pub(super) fn damage_text(files: &[DamagedFile]) -> String {
+    let lines: String =
+        files.iter().map(|file| format!("\n{}", plain(&damaged_file(file)))).collect();
+    if lines.is_empty() { lines } else { lines + "\n" }
 }
 
 /// A line per node, when the figures above are those of several.
@@ -265,6 +273,25 @@ mod tests {
         assert_eq!(data["node"][0]["mta"]["hostId"], 1);
         assert_eq!(data["node"][0]["status"]["tunnels"]["opened"], 9);
         assert_eq!(data["missing"][0]["node"], 3);
+    }
+
+    #[test]
+    fn damaged_files_are_named_with_their_node() {
+        let file = DamagedFile {
+            node: 2,
+            kind: "blob".into(),
+            path: "/spool/store/000012.blob".into(),
+            problem: "checksum mismatch".into(),
+            repair: "repairing".into(),
+        };
+        let damaged = StatusReply { damage: vec![file], ..reply() };
+        let line = "\n\nDamaged blob file on n2 (repairing): /spool/store/000012.blob: \
+                    checksum mismatch\n";
+        assert!(text(&damaged).ends_with(line), "{}", text(&damaged));
+        let expected = json!([{"node": "n2", "kind": "blob", "path": "/spool/store/000012.blob",
+                               "problem": "checksum mismatch", "repair": "repairing"}]);
+        assert_eq!(tree::status(&damaged)["damage"], expected);
+        assert_eq!(tree::status(&reply())["damage"], json!([]));
     }
 
     #[test]

@@ -526,6 +526,7 @@ pub(super) fn node_figures() -> NodeFigures {
         partitions: vec![proto::Partition { name: "p0".into(), led: true, term: 3, leader: 1 }],
         tunnels: proto::Tunnels { open: 2, opened: 31, ..Default::default() },
         refusing: None,
+        damage: Vec::new(),
     }
 }
 

@@ -60,6 +60,7 @@ const SECONDS_A_DAY: f64 = 86_400.0;
 pub(super) fn text(figures: &Figures) -> String {
     let mut page = Page::default();
     node(&mut page, figures);
+    damage(&mut page, &figures.node);
     mail(&mut page, figures);
     attempts(&mut page, &figures.attempts);
     accounting(&mut page, figures);
@@ -102,6 +103,17 @@ fn node(page: &mut Page, figures: &Figures) {
     page.one("convoy_memory_bytes", "gauge", "Memory that the node has.", node.memory_bytes);
     let about = "Memory of the machine, or what the node may have of it.";
     page.one("convoy_memory_limit_bytes", "gauge", about, node.most_memory_bytes);
+}
+
+/// The number of series is bounded by the number of records that a node keeps.
+fn damage(page: &mut Page, node: &NodeFigures) {
+    let series = node.damage.iter().map(|damage| {
+        let file = label("file", &damage.path.to_string_lossy());
+        let (kind, state) = (damage.kind.name(), damage.repair.name());
+        (format!("{},{file},{}", label("kind", kind), label("state", state)), 1)
+    });
+    let about = "1 for each damaged file; its state is repairing, repaired (for a day) or lost.";
+    page.family("convoy_damaged_files", "gauge", about, series);
 }
 
 fn mail(page: &mut Page, figures: &Figures) {

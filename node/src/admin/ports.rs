@@ -30,6 +30,7 @@ use crate::message::{Attempts, Outcomes, TlsLately, TlsTally};
 use crate::queue::activity::Activity;
 use crate::queue::cluster::tls::StsPolicy;
 use crate::queue::cluster::{BrokenHost, Cluster, Standing};
+use crate::queue::damage::Damage;
 use crate::queue::door::{Examine, Inspect, Meta};
 use crate::queue::model::{GroupFigures, Pressure};
 use crate::queue::raft::Peers;
@@ -283,6 +284,8 @@ pub struct NodeFigures {
     pub tunnels: proto::Tunnels,
     /// Why it takes no mail now.
     pub refusing: Option<Unready>,
+    /// The damaged files that it has found.
+    pub damage: Vec<Damage>,
 }
 
 /// What to check.

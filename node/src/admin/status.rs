@@ -45,6 +45,7 @@ fn here(ports: &Ports) -> proto::StatusReply {
     let (inbound, outbound) = ports.monitor.windows();
     let QueueSums { smtp, other, smtp_domains, other_domains } = queue_totals(ports);
     let (smtp_queues, other_queues, refusing) = (smtp, other, refusing(&node));
+    let damage = damaged_files(&node);
     proto::StatusReply {
         version: crate::VERSION.to_owned(),
         host_name: node.host_name,
@@ -67,7 +68,19 @@ fn here(ports: &Ports) -> proto::StatusReply {
         smtp_domains,
         other_domains,
         tunnels: Some(node.tunnels),
+        damage,
     }
+}
+
+fn damaged_files(node: &NodeFigures) -> Vec<proto::DamagedFile> {
+    let files = node.damage.iter().map(|damage| proto::DamagedFile {
+        node: node.node.0,
+        kind: damage.kind.name().to_owned(),
+        path: damage.path.display().to_string(),
+        problem: damage.problem.clone(),
+        repair: damage.repair.name().to_owned(),
+    });
+    files.collect()
 }
 
 /// Adds up what the nodes said. The first one is the asked node: its name and times are shown.
@@ -107,6 +120,7 @@ fn total(mut nodes: Vec<proto::StatusReply>, missing: Vec<proto::Missing>) -> pr
         queues.domains = other.len() as u64;
     }
     nodes.sort_by_key(|node| node.node);
+    sum.damage = nodes.iter().flat_map(|node| node.damage.clone()).collect();
     proto::StatusReply { nodes, missing, smtp_domains: vec![], other_domains: vec![], ..sum }
 }
 

@@ -203,6 +203,7 @@ impl RuntimePort for Runtime {
             partitions: groups.collect(),
             tunnels: tunnels(&parts.tunnels.figures()),
             refusing: None,
+            damage: parts.queue.damage().records(),
         };
         NodeFigures { refusing: super::health::refusing(parts, &figures), ..figures }
     }

@@ -4,7 +4,7 @@ mod cluster;
 
 use convoy_proto::admin as proto;
 use convoy_proto::admin::{Connections, Missing, QueueTotals, Traffic, TrafficWindows};
-use convoy_proto::format::{kbytes, percent, time, uptime};
+use convoy_proto::format::{damaged_file, kbytes, percent, time, uptime};
 use convoy_proto::tree::run_state;
 
 use super::ask::{Ask, Link, Only, Topic};
@@ -149,6 +149,9 @@ fn status(html: &mut Html, reply: &proto::StatusReply) {
     missing(html, &reply.missing);
     if !store.refusing.is_empty() {
         html.warning(format_args!("No mail is accepted: {}", store.refusing));
+    }
+    for file in &reply.damage {
+        html.warning(format_args!("{}", damaged_file(file)));
     }
     let traffic = reply.traffic.unwrap_or_default();
     let both = [traffic.inbound.unwrap_or_default(), traffic.outbound.unwrap_or_default()];
