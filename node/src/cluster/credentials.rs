@@ -6,6 +6,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustls::client::Resumption;
@@ -16,8 +17,9 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::watch;
 
 use super::authority::{self, AuthorityError, NodeKey, Pair};
-use super::files::{self, Card, FilesError, Kept};
+use super::files::{self, Card, Fault, FilesError, Inspection, Kept};
 use super::subject::Validity;
+use crate::queue::damage::{DamageLog, FileKind};
 
 /// What nodes and operators offer in the handshake.
 pub const PROTOCOL: &[u8] = b"h2";
@@ -27,6 +29,8 @@ pub const JOIN_PROTOCOL: &[u8] = b"convoy-join/1";
 /// Authorities that are trusted: the first of those that a node keeps. What follows is a bridge
 /// between them.
 const TRUSTED: usize = 2;
+/// How often a running node verifies its identity files.
+const SCRUB_EVERY: Duration = Duration::from_secs(10);
 
 /// Credentials cannot be had or used.
 #[derive(Debug, thiserror::Error)]
@@ -74,8 +78,9 @@ pub struct Loaded {
 pub struct Credentials {
     directory: PathBuf,
     loaded: watch::Sender<Option<Arc<Loaded>>>,
-    /// One writer of the files at a time.
-    writing: Mutex<()>,
+    /// What the files should hold. The lock admits one writer of the files at a time.
+    writing: Mutex<Option<Kept>>,
+    damage: DamageLog,
 }
 
 impl Credentials {
@@ -84,12 +89,84 @@ impl Credentials {
     /// # Errors
     /// When what it holds cannot be used.
     pub fn open(spool: &Path) -> Result<Self, CredentialsError> {
+        Self::open_reporting(spool, DamageLog::default())
+    }
+
+    /// Like [`Self::open`], which restores damaged files from their second copy, and reports those
+    /// files to `damage`.
+    ///
+    /// # Errors
+    /// When both copies are damaged, or what they hold cannot be used.
+    pub fn open_reporting(spool: &Path, damage: DamageLog) -> Result<Self, CredentialsError> {
         let directory = spool.join("cluster");
-        let loaded = match files::read(&directory)? {
-            Some(kept) => Some(Arc::new(load(&kept)?)),
-            None => None,
+        let found = files::inspect(&directory, validate)?;
+        let kept = found.as_ref().map(|found| found.kept.clone());
+        let loaded = watch::Sender::new(kept.as_ref().map(load).transpose()?.map(Arc::new));
+        let credentials = Self { directory, loaded, writing: Mutex::new(kept), damage };
+        if let Some(found) = found {
+            credentials.restore(&found);
+        }
+        Ok(credentials)
+    }
+
+    /// Reports that the store belongs to a cluster while there are no identity files. Only n1 gets
+    /// this far without them, and its first renewal recreates them.
+    pub fn report_if_missing(&self) {
+        if self.loaded().is_none() {
+            let path = self.directory.join(files::IDENTITY);
+            self.damage.found(FileKind::Identity, &path, "all identity files are missing");
+        }
+    }
+
+    /// Verifies the files at intervals, for as long as the node runs.
+    pub async fn keep_scrubbing(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(SCRUB_EVERY).await;
+            let credentials = Arc::clone(&self);
+            if tokio::task::spawn_blocking(move || credentials.scrub()).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Verifies the files and restores damaged ones, from memory if both copies are damaged.
+    pub(super) fn scrub(&self) {
+        let writing = self.writing.lock();
+        let Some(kept) = writing.clone() else { return };
+        let from_memory = |problem: &str| {
+            let fault = Fault { name: files::IDENTITY, problem: problem.to_owned() };
+            Inspection { kept, faults: vec![fault], is_outdated: false }
         };
-        Ok(Self { directory, loaded: watch::Sender::new(loaded), writing: Mutex::new(()) })
+        let found = match files::inspect(&self.directory, validate) {
+            Ok(Some(found)) => found,
+            Ok(None) => from_memory("all identity files are missing"),
+            Err(FilesError::Damaged { .. }) => {
+                from_memory("both copies of the identity are damaged")
+            }
+            Err(error) => return tracing::warn!("cannot verify the identity files: {error}"),
+        };
+        self.restore(&found);
+    }
+
+    /// A failure does not stop the node, which has a good copy; the next scrub tries again.
+    fn restore(&self, found: &Inspection) {
+        for fault in &found.faults {
+            self.damage.found(FileKind::Identity, &self.directory.join(fault.name), &fault.problem);
+        }
+        if (found.is_outdated || !found.faults.is_empty())
+            && let Err(error) = self.write(&found.kept)
+        {
+            tracing::warn!("cannot rewrite the identity files: {error}");
+        }
+    }
+
+    /// Writes all files, which repairs any that were damaged.
+    fn write(&self, kept: &Kept) -> Result<(), FilesError> {
+        files::write(&self.directory, kept)?;
+        let records = self.damage.records();
+        let own = records.iter().filter(|damage| damage.kind == FileKind::Identity);
+        own.for_each(|damage| self.damage.repaired(&damage.path));
+        Ok(())
     }
 
     /// As they are now; none while the node belongs to no cluster.
@@ -115,12 +192,13 @@ impl Credentials {
     /// # Errors
     /// When it cannot be written.
     pub fn note_started(&self) -> Result<(), CredentialsError> {
-        let _one_at_a_time = self.writing.lock();
-        let Some(loaded) = self.loaded().filter(|loaded| !loaded.card.started) else {
-            return Ok(());
-        };
+        let mut writing = self.writing.lock();
+        let loaded = self.loaded().filter(|loaded| !loaded.card.started);
+        let (Some(loaded), Some(kept)) = (loaded, writing.clone()) else { return Ok(()) };
         let card = Card { started: true, ..loaded.card.clone() };
-        files::write_card(&self.directory, &card)?;
+        let kept = Kept { card: card.clone(), ..kept };
+        self.write(&kept)?;
+        *writing = Some(kept);
         self.loaded.send_replace(Some(Arc::new(Loaded { card, ..Loaded::clone(&loaded) })));
         Ok(())
     }
@@ -154,11 +232,21 @@ impl Credentials {
         let own_pem = format!("{}{}", own.certificate_pem, own.key_pem);
         let kept = Kept { card, authority_pem: authority_pem.to_owned(), own_pem };
         let loaded = load(&kept)?;
-        let _one_at_a_time = self.writing.lock();
-        files::write(&self.directory, &kept)?;
+        let mut writing = self.writing.lock();
+        self.write(&kept)?;
+        *writing = Some(kept);
         self.loaded.send_replace(Some(Arc::new(loaded)));
         Ok(())
     }
+}
+
+/// Names the file that keeps the credentials from loading, if any.
+fn validate(kept: &Kept) -> Result<(), Fault> {
+    let Err(error) = load(kept) else { return Ok(()) };
+    let authority = CertificateDer::from_pem_slice(kept.authority_pem.as_bytes());
+    let has_authority = authority.is_ok_and(|der| RootCertStore::empty().add(der).is_ok());
+    let name = if has_authority { files::OWN } else { files::AUTHORITY };
+    Err(Fault { name, problem: error.to_string() })
 }
 
 fn load(kept: &Kept) -> Result<Loaded, CredentialsError> {

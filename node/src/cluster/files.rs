@@ -1,8 +1,11 @@
 //! What a node keeps of its membership, in `SPOOL/cluster`: who it is, its certificate and key, and
 //! the authority's certificate.
 //!
-//! Every file is replaced as a whole and synced. `identity.json` is written last, and a directory
-//! without it holds nothing.
+//! Every file is replaced as a whole and synced. A second copy (`copy.rs`) is written before the
+//! files and confirmed after them, so a start can complete an interrupted write and restore a
+//! damaged file.
+
+mod copy;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -13,11 +16,12 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use crate::id::NodeId;
+pub(super) use copy::{Fault, Inspection, inspect};
 
-const IDENTITY: &str = "identity.json";
-const AUTHORITY: &str = "authority.pem";
+pub(super) const IDENTITY: &str = "identity.json";
+pub(super) const AUTHORITY: &str = "authority.pem";
 /// Certificate and key in one file, so that they are replaced together.
-const OWN: &str = "node.pem";
+pub(super) const OWN: &str = "node.pem";
 /// The key of a node that is joining.
 const PENDING: &str = "joining.pem";
 const FORMAT: u64 = 1;
@@ -80,18 +84,7 @@ pub enum FilesError {
 /// # Errors
 /// See [`FilesError`].
 pub fn read(directory: &Path) -> Result<Option<Kept>, FilesError> {
-    let path = directory.join(IDENTITY);
-    let text = match fs::read_to_string(&path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => return Err(FilesError::Io { path, source }),
-    };
-    let card = parse(&text).map_err(|what| FilesError::Damaged { path, what })?;
-    let whole = |name: &str| {
-        let path = directory.join(name);
-        fs::read_to_string(&path).map_err(|source| FilesError::Io { path, source })
-    };
-    Ok(Some(Kept { card, authority_pem: whole(AUTHORITY)?, own_pem: whole(OWN)? }))
+    Ok(inspect(directory, |_| Ok(()))?.map(|found| found.kept))
 }
 
 /// Writes the directory.
@@ -101,11 +94,13 @@ pub fn read(directory: &Path) -> Result<Option<Kept>, FilesError> {
 pub fn write(directory: &Path, kept: &Kept) -> Result<(), FilesError> {
     let failed = |source| FilesError::Io { path: directory.to_owned(), source };
     make(directory)?;
+    replace(directory, copy::COPY, &copy::copy_text(kept, true))?;
     // In this order: a node that crashes in between sees by what it trusts that it has to begin
     // again. Otherwise it would go on with a certificate of an authority that the others forget.
     replace(directory, OWN, &kept.own_pem)?;
     replace(directory, AUTHORITY, &kept.authority_pem)?;
-    replace(directory, IDENTITY, &text(&kept.card))?;
+    replace(directory, IDENTITY, &copy::identity_text(kept))?;
+    replace(directory, copy::COPY, &copy::copy_text(kept, false))?;
     match fs::remove_file(directory.join(PENDING)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(error)),
         Ok(()) | Err(_) => Ok(()),
@@ -133,12 +128,14 @@ pub fn keep_pending_key(directory: &Path, pem: &str) -> Result<(), FilesError> {
     replace(directory, PENDING, pem)
 }
 
-/// Writes who the node is, and nothing else.
+/// Changes who the node is, and keeps its certificates.
 ///
 /// # Errors
 /// See [`FilesError`].
 pub fn write_card(directory: &Path, card: &Card) -> Result<(), FilesError> {
-    replace(directory, IDENTITY, &text(card))
+    let source = io::ErrorKind::NotFound.into();
+    let kept = read(directory)?.ok_or(FilesError::Io { path: directory.join(IDENTITY), source })?;
+    write(directory, &Kept { card: card.clone(), ..kept })
 }
 
 fn replace(directory: &Path, name: &str, content: &str) -> Result<(), FilesError> {
@@ -165,10 +162,10 @@ fn sync(directory: &Path) -> Result<(), FilesError> {
         .map_err(|source| FilesError::Io { path: directory.to_owned(), source })
 }
 
-fn text(card: &Card) -> String {
+fn card_object(card: &Card) -> Value {
     let members: serde_json::Map<String, Value> =
         card.members.iter().map(|(node, at)| (node.0.to_string(), at.clone().into())).collect();
-    let object = json!({
+    json!({
         "format": FORMAT,
         "cluster": card.cluster,
         "node": card.node.0,
@@ -178,8 +175,7 @@ fn text(card: &Card) -> String {
         "address": card.address,
         "members": members,
         "joinedBy": card.joined_by,
-    });
-    format!("{object:#}\n")
+    })
 }
 
 fn parse(text: &str) -> Result<Card, String> {
@@ -206,6 +202,9 @@ fn parse(text: &str) -> Result<Card, String> {
         joined_by: object["joinedBy"].as_str().unwrap_or_default().to_owned(),
     })
 }
+
+#[cfg(test)]
+mod copy_test;
 
 #[cfg(test)]
 mod tests {
@@ -243,7 +242,7 @@ mod tests {
                 ("authority", "own")
             );
         }
-        for name in [IDENTITY, AUTHORITY, OWN] {
+        for name in [IDENTITY, AUTHORITY, OWN, copy::COPY] {
             let mode = fs::metadata(directory.join(name)).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600, "{name}");
         }

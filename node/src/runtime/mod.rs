@@ -130,7 +130,7 @@ fn serve(opening: Opening, join: Option<JoinWith>, log: &Arc<Log>) -> Result<End
     let threads = Threads::start()?;
     let local = opening.local.clone();
     let (spool, damage) = (&local.server.spool, DamageLog::default());
-    let credentials = Arc::new(Credentials::open(spool)?);
+    let credentials = Arc::new(Credentials::open_reporting(spool, damage.clone())?);
     store_repair::prepare(spool, &credentials, &damage)?;
     let is_repairable = || store_repair::is_repairable(spool, &credentials);
     let ended = threads.block_on(async {
