@@ -7,6 +7,8 @@
 //!
 //! Other threads read what the ledger said last, to send the files in a snapshot (`cargo.rs`).
 
+mod check;
+mod finished;
 mod former;
 mod gone;
 mod install;
@@ -18,16 +20,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-use tracing::{error, info, warn};
+use tracing::{error, warn};
 
 use super::cargo::Cargo;
 use super::disk::{Disk, Mode};
+use super::integrity::{self, Integrity};
 use super::ledger::LedgerSlots;
-use super::naming::{self, Naming};
+use super::naming;
 use super::output::{self, FileFigures, OutFile, Writer};
 use super::rotation::{self, Rotations, finish};
-use super::wire;
+use super::{rewind, wire};
 use crate::clock::Timestamp;
 use crate::id::GroupId;
 use crate::message::Record;
@@ -77,10 +79,9 @@ pub(crate) struct Archive<D: Disk> {
     disk: D,
     place: Place,
     patience: Box<dyn Patience>,
-    slots: Option<LedgerSlots>,
     ledger: wire::Ledger,
-    /// The same, for other threads.
-    published: Arc<Mutex<wire::Ledger>>,
+    /// The same for other threads, its slots on disk, and where damage is reported.
+    integrity: Arc<Integrity>,
     /// It is on disk as it is here, apart from files that were moved since.
     settled: bool,
     unsynced: BTreeMap<PathBuf, Unsynced>,
@@ -101,9 +102,8 @@ impl<D: Disk> Archive<D> {
             disk,
             place,
             patience,
-            slots: None,
             ledger: wire::Ledger::default(),
-            published: Arc::default(),
+            integrity: Arc::default(),
             settled: true,
             unsynced: BTreeMap::new(),
             repaired: false,
@@ -114,6 +114,11 @@ impl<D: Disk> Archive<D> {
         }
     }
 
+    /// Shares the ledger and reports damage through `integrity`. To be called before `open`.
+    pub(crate) fn reporting_to(self, integrity: Arc<Integrity>) -> Self {
+        Self { integrity, ..self }
+    }
+
     /// Takes up the files as the ledger knows them. `founding`, `layout` and `marks` are what the
     /// group's state says, which may be behind the ledger.
     pub(crate) fn open(
@@ -122,24 +127,25 @@ impl<D: Disk> Archive<D> {
         layout: &wire::Layout,
         marks: &Marks,
     ) -> Result<(), MachineError> {
-        if self.slots.is_none() {
+        if self.integrity.slots.lock().is_none() {
             self.discard_received();
         }
         let directory = self.place.ledger.clone();
         let loaded = self.insist("read the accounting ledger", |disk| {
             LedgerSlots::load(disk, directory.clone())
         })?;
-        self.slots = Some(loaded.0);
+        *self.integrity.slots.lock() = Some(loaded.0);
+        self.integrity.check_ledger(&mut self.disk);
         self.ledger = loaded.1;
         self.files = self.out_files(layout);
         self.claim_all();
+        let recovered = self.recover_if_behind(marks);
         self.repair_if_it_works();
         if let Some(founding) = founding {
             self.follow(founding);
         }
-        let missing = marks.iter().filter(|(group, upto)| self.mark(**group) < **upto).count();
-        if missing > 0 {
-            warn!("Accounting rows of {missing} partitions are in the files of other nodes only.");
+        if self.add_checksums() || recovered {
+            self.store_amended();
         }
         self.publish();
         Ok(())
@@ -147,11 +153,11 @@ impl<D: Disk> Archive<D> {
 
     /// How snapshots get the files.
     pub(crate) fn cargo(&self) -> Cargo<D> {
-        Cargo::new(self.disk.clone(), self.place.clone(), Arc::clone(&self.published))
+        Cargo::new(self.disk.clone(), self.place.clone(), Arc::clone(&self.integrity))
     }
 
     fn publish(&self) {
-        self.published.lock().clone_from(&self.ledger);
+        self.integrity.ledger.lock().clone_from(&self.ledger);
     }
 
     fn out_files(&self, layout: &wire::Layout) -> Vec<OutFile> {
@@ -181,6 +187,19 @@ impl<D: Disk> Archive<D> {
         self.ledger.founding = founding;
     }
 
+    /// To be called before an entry's rows are chosen, with the marks of the state before it.
+    pub(crate) fn expect(&mut self, entry: &wire::Entry, founding: u64, index: u64, marks: &Marks) {
+        self.follow(founding);
+        if rewind::follow(&mut self.ledger, index, Timestamp(entry.now_ms), marks) {
+            warn!("The store is behind the accounting files; rows that they hold are skipped.");
+        }
+    }
+
+    /// Is this row in the files already, although the group's state does not know it?
+    pub(crate) fn has_row(&self, partition: GroupId, at: OutboxPosition, row: &Record) -> bool {
+        rewind::has_row(&self.ledger, partition, at, row.logged_at)
+    }
+
     /// Does what an entry asks, once.
     pub(crate) fn apply(&mut self, job: &Job<'_>) -> Result<(), MachineError> {
         self.follow(job.founding);
@@ -194,11 +213,14 @@ impl<D: Disk> Archive<D> {
         self.repair()?;
         let mut next = self.ledger.clone();
         next.applied = job.index;
+        next.latest_ms = next.latest_ms.max(next.now_ms).max(job.now.as_millis());
         next.now_ms = rotation::time_after(Timestamp(next.now_ms), job.now).as_millis();
         next.marks = wire::marks(job.marks);
         for one in &mut next.series {
             one.begun.clear();
             one.abandoned.clear();
+            // Now, because a file that is gone once it is finished counts as taken by the operator.
+            self.keep_open(one)?;
         }
         if let Some(before) = before {
             self.finish_changed(&mut next, &before);
@@ -307,6 +329,7 @@ impl<D: Disk> Archive<D> {
             })?;
             if written {
                 open.length_bytes += waiting.bytes.len() as u64;
+                open.checksum = open.checksum.map(|sum| integrity::extend(sum, &waiting.bytes));
                 open.rows += waiting.rows;
                 for of_type in &waiting.counts {
                     output::count(&mut open.counts, &of_type.r#type, of_type.rows);
@@ -316,8 +339,9 @@ impl<D: Disk> Archive<D> {
                 unsynced.extend_from_slice(&waiting.bytes);
                 return Ok(());
             }
-            report_interference(&path);
-            finish(writer.series, &writer.file.definition.move_to);
+            if !self.keep_open(writer.series)? {
+                finish(writer.series, &writer.file.definition.move_to);
+            }
         }
     }
 
@@ -368,61 +392,11 @@ impl<D: Disk> Archive<D> {
             rows: 0,
             last_row_ms: 0,
             counts: Vec::new(),
+            checksum: Some(integrity::extend(0, &header)),
+            withheld: false,
         });
         self.delete_old(writer);
         Ok(())
-    }
-
-    /// `delete-after`.
-    fn delete_old(&mut self, writer: &Writer<'_>) {
-        let OutFile { definition, naming, .. } = writer.file;
-        let (Some(after_s), true) = (definition.delete_after_s, definition.move_to.is_empty())
-        else {
-            return;
-        };
-        let Ok(listed) = self.disk.list(&naming.directory) else { return };
-        let open = writer.series.open.as_ref().map(|open| &open.name);
-        for (name, written_at) in listed {
-            let old = writer.now.since(written_at).as_secs() >= after_s;
-            if !old || Some(&name) == open || !naming.owns(&name) {
-                continue;
-            }
-            match self.disk.remove(&naming.directory.join(&name)) {
-                Ok(()) if definition.post_interval_s.is_some() => {
-                    error!("Deleted {name}: no web server took its records within {after_s} s.");
-                }
-                Ok(()) => info!("Deleted accounting file {name}, older than {after_s} s."),
-                Err(e) => warn!("Error deleting accounting file {name}: {e}"),
-            }
-        }
-    }
-
-    /// `move-to`. The ledger knows already that these files are finished, so that a move that a
-    /// crash interrupts is made at the next chance.
-    fn move_finished(&mut self) {
-        for one in &mut self.ledger.series {
-            let from = Naming::new(&self.place.base, &one.path).directory;
-            one.finished.retain(|finished| {
-                let to = self.place.base.join(&finished.move_to).join(&finished.name);
-                match self.disk.rename(&from.join(&finished.name), &to) {
-                    Ok(()) => {
-                        if !finished.counts.is_empty() {
-                            let counts = output::counted(&finished.counts);
-                            info!("Moved {} to {}: {counts}", finished.name, finished.move_to);
-                        }
-                        false
-                    }
-                    Err(e) if e.kind() == io::ErrorKind::NotFound => false,
-                    Err(e) => {
-                        if self.complained.insert(finished.name.clone()) {
-                            error!("Error moving {} to {}: {e}", finished.name, to.display());
-                        }
-                        true
-                    }
-                }
-            });
-        }
-        self.publish();
     }
 
     /// Tries until it works. Rows that were accepted must be written, so the group waits.

@@ -8,6 +8,7 @@ use parking_lot::{Condvar, Mutex};
 use tracing::{error, info};
 
 use super::archive::{Marks, Patience};
+use super::integrity::Integrity;
 use super::output::FileFigures;
 use super::pipe::Pipes;
 use super::rotation::Rotations;
@@ -23,6 +24,7 @@ pub(crate) struct Board {
     /// Tells this process's entries from others.
     pub proposer: u64,
     pub pipes: Pipes,
+    pub integrity: Arc<Integrity>,
     standing: Mutex<Standing>,
     trouble: Mutex<Trouble>,
     stopped: Condvar,
@@ -49,9 +51,10 @@ struct Trouble {
 }
 
 impl Board {
-    pub(crate) fn new(proposer: u64) -> Arc<Self> {
+    pub(crate) fn new(proposer: u64, integrity: Integrity) -> Arc<Self> {
         Arc::new(Self {
             proposer,
+            integrity: Arc::new(integrity),
             pipes: Pipes::default(),
             standing: Mutex::default(),
             trouble: Mutex::default(),

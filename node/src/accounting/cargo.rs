@@ -8,20 +8,23 @@
 //!
 //! Batches for web servers are all sent, and there may be thousands: each is opened when its turn
 //! comes. One that was posted meanwhile is left out, and the log behind the snapshot removes it.
+//!
+//! No damaged file is sent. Files are verified as they go out, and a mismatch ends the snapshot. The
+//! next one leaves the file out; if it is an open one, the receiver fetches it from another replica.
 
 mod receive;
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use prost::Message as _;
 
 use super::archive::Place;
 use super::disk::{Disk, Held, Mode};
+use super::integrity::{self, Integrity, MISMATCH};
 use super::ledger;
 use super::naming::Naming;
 use super::{staged, wire};
@@ -39,7 +42,7 @@ const HOLD_TRIES: usize = 10;
 pub(crate) struct Cargo<D> {
     disk: D,
     place: Place,
-    ledger: Arc<Mutex<wire::Ledger>>,
+    integrity: Arc<Integrity>,
 }
 
 /// One file of a snapshot.
@@ -56,32 +59,53 @@ pub(crate) struct Item {
     pub staged: PathBuf,
     pub length_bytes: u64,
     pub mode: Mode,
-    /// A batch for a web server, which may have been posted.
+    /// A batch for a web server, which may have been posted; or a file that is withheld.
     pub may_be_gone: bool,
+    /// CRC-32 of its first `length_bytes`; none when an older release wrote it.
+    pub checksum: Option<u32>,
+    /// Rows are still appended to it.
+    pub is_open: bool,
 }
 
 /// The files that go with a ledger.
 pub(crate) fn items(ledger: &wire::Ledger, base: &Path) -> Vec<Item> {
     let mut items = Vec::new();
     for (number, one) in ledger.series.iter().enumerate() {
-        let directory = Naming::new(base, &one.path).directory;
-        let open = one.open.iter().map(|open| (&open.name, open.length_bytes));
-        let finished = one.finished.iter().chain(&one.closed);
-        let all = open.chain(finished.map(|file| (&file.name, file.length_bytes)));
-        let posts = !one.posts_from.is_empty();
-        let is_open = |name: &String| one.open.as_ref().is_some_and(|open| open.name == *name);
-        items.extend(all.map(|(name, length_bytes)| Item {
-            key: key(number, name),
-            series: one.path.clone(),
-            name: name.clone(),
-            path: directory.join(name),
-            staged: directory.join(format!(".{name}.incoming")),
-            length_bytes,
-            mode: if one.world_readable { Mode::World } else { Mode::Group },
-            may_be_gone: posts && !is_open(name),
-        }));
+        let finished = one.finished.iter().chain(&one.closed).map(|file| Item {
+            may_be_gone: !one.posts_from.is_empty(),
+            checksum: file.checksum,
+            ..item(one, base, &file.name, file.length_bytes)
+        });
+        let all = open_item(one, base).into_iter().chain(finished);
+        items.extend(all.map(|item| Item { key: key(number, &item.name), ..item }));
     }
     items
+}
+
+/// The open file of a series, without a key.
+pub(crate) fn open_item(series: &wire::Series, base: &Path) -> Option<Item> {
+    series.open.as_ref().map(|open| Item {
+        may_be_gone: open.withheld,
+        checksum: open.checksum,
+        is_open: true,
+        ..item(series, base, &open.name, open.length_bytes)
+    })
+}
+
+fn item(series: &wire::Series, base: &Path, name: &str, length_bytes: u64) -> Item {
+    let directory = Naming::new(base, &series.path).directory;
+    Item {
+        key: String::new(),
+        series: series.path.clone(),
+        name: name.to_owned(),
+        path: directory.join(name),
+        staged: directory.join(format!(".{name}.incoming")),
+        length_bytes,
+        mode: if series.world_readable { Mode::World } else { Mode::Group },
+        may_be_gone: false,
+        checksum: None,
+        is_open: false,
+    }
 }
 
 /// Files of two series may have the same name, in different directories.
@@ -110,9 +134,9 @@ pub(crate) fn discard(disk: &mut impl Disk, place: &Place) -> io::Result<()> {
 }
 
 impl<D: Disk> Cargo<D> {
-    /// `ledger` is what the archive has in its files.
-    pub(crate) const fn new(disk: D, place: Place, ledger: Arc<Mutex<wire::Ledger>>) -> Self {
-        Self { disk, place, ledger }
+    /// `integrity` tells what the archive has in its files.
+    pub(crate) const fn new(disk: D, place: Place, integrity: Arc<Integrity>) -> Self {
+        Self { disk, place, integrity }
     }
 
     /// Takes hold of all files of a ledger. Says also whether those being written are all there.
@@ -123,7 +147,7 @@ impl<D: Disk> Cargo<D> {
         for (number, one) in ledger.series.iter_mut().enumerate() {
             let directory = Naming::new(&self.place.base, &one.path).directory;
             let mut pack = |name: &str, length: &mut u64| -> io::Result<bool> {
-                if cases.len() >= HELD_MAX {
+                if cases.len() >= HELD_MAX || self.integrity.is_damaged(&directory.join(name)) {
                     return Ok(false);
                 }
                 let Some(file) = self.disk.hold(&directory.join(name))? else { return Ok(false) };
@@ -143,7 +167,9 @@ impl<D: Disk> Cargo<D> {
                 && !pack(&open.name, &mut open.length_bytes)?
             {
                 whole = false;
-                one.open = None;
+                open.withheld = true;
+                // The receiver could not verify a copy from elsewhere.
+                one.open.take_if(|open| open.checksum.is_none());
             }
             let posts = !one.posts_from.is_empty();
             let closed = (!posts).then_some(&mut one.closed);
@@ -158,7 +184,9 @@ impl<D: Disk> Cargo<D> {
             }
             one.begun.clear();
             one.abandoned.clear();
-            let batches = one.closed.iter().filter(|_| posts);
+            let is_sound =
+                |file: &&wire::Finished| !self.integrity.is_damaged(&directory.join(&file.name));
+            let batches = one.closed.iter().filter(|_| posts).filter(is_sound);
             cases.extend(batches.map(|file| Case {
                 key: key(number, &file.name),
                 content: Content::Later(directory.join(&file.name)),
@@ -166,11 +194,14 @@ impl<D: Disk> Cargo<D> {
                 length_bytes: file.length_bytes,
             }));
         }
+        let files = items(&ledger, &self.place.base);
+        let files = files.into_iter().map(|file| (file.key.clone(), file)).collect();
         let ledger = Bytes::from(ledger.encode_to_vec());
         let length_bytes = ledger.len() as u64;
         let content = Content::Ledger(ledger);
         cases.push_front(Case { key: LEDGER.to_owned(), content, sent_bytes: 0, length_bytes });
-        Ok((Cases { disk: self.disk.clone(), cases }, whole))
+        let (disk, integrity) = (self.disk.clone(), Arc::clone(&self.integrity));
+        Ok((Cases { disk, cases, files, checksum: 0, integrity }, whole))
     }
 }
 
@@ -179,11 +210,11 @@ impl<D: Disk> Files for Cargo<D> {
         let mut tries = 0;
         loop {
             tries += 1;
-            let ledger = self.ledger.lock().clone();
+            let ledger = self.integrity.ledger.lock().clone();
             let (cases, whole) = self.take(ledger.clone()).map_err(io_error)?;
             // A file that is not where the ledger says has just been finished and moved, which the
             // ledger then knows; or somebody else removed it, and rows go to a new one soon.
-            if whole || tries == HOLD_TRIES || *self.ledger.lock() == ledger {
+            if whole || tries == HOLD_TRIES || *self.integrity.ledger.lock() == ledger {
                 return Ok(Box::new(cases));
             }
         }
@@ -203,6 +234,11 @@ fn io_error(source: io::Error) -> MachineError {
 struct Cases<D: Disk> {
     disk: D,
     cases: VecDeque<Case<D::Held>>,
+    /// What they should hold, by key.
+    files: HashMap<String, Item>,
+    /// Of what has been sent of the first one.
+    checksum: u32,
+    integrity: Arc<Integrity>,
 }
 
 struct Case<H> {
@@ -259,8 +295,17 @@ impl<D: Disk> HeldFiles for Cases<D> {
         let bytes = case.content.read_at(case.sent_bytes, length).map_err(io_error)?;
         let part = FilePart { name: case.key.clone(), offset: case.sent_bytes, bytes };
         case.sent_bytes += length as u64;
+        self.checksum = integrity::extend(self.checksum, &part.bytes);
         if case.sent_bytes == case.length_bytes {
             self.cases.pop_front();
+            let sent = std::mem::take(&mut self.checksum);
+            if let Some(file) = self.files.get(&part.name)
+                && file.checksum.is_some_and(|expected| expected != sent)
+            {
+                self.integrity.report(file, MISMATCH);
+                let what = format!("{}: {MISMATCH}", file.path.display());
+                return Err(io_error(io::Error::new(io::ErrorKind::InvalidData, what)));
+            }
         }
         Ok(Some(part))
     }

@@ -101,7 +101,10 @@ struct Replica {
 }
 
 fn machine(disk: &MemoryDisk) -> Collecting<MemoryDisk> {
-    Collecting::new(Archive::new(disk.clone(), place(), Box::new(GiveUp)), Board::new(7))
+    Collecting::new(
+        Archive::new(disk.clone(), place(), Box::new(GiveUp)),
+        Board::new(7, Default::default()),
+    )
 }
 
 impl Replica {

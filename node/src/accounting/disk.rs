@@ -35,8 +35,11 @@ pub(crate) trait Disk: Clone + Send + Sync + 'static {
     /// Makes a file with this content, in place of what has that name. Makes its directory first.
     fn create(&mut self, path: &Path, content: &[u8], mode: Mode) -> io::Result<()>;
 
-    /// Writes over the beginning of a file; what follows stays. The file keeps its place on the disk,
-    /// which has less to do than for a new one. `NotFound` when it is not there.
+    /// Extends a file with zeros to at least `length` bytes. Makes it when it is not there.
+    fn pad(&mut self, path: &Path, length: u64, mode: Mode) -> io::Result<()>;
+
+    /// Writes over a file; a crash may leave old bytes behind the new ones. The file keeps its place on
+    /// the disk, which has less to do than for a new one. `NotFound` when it is not there.
     fn overwrite(&mut self, path: &Path, bytes: &[u8]) -> io::Result<()>;
 
     /// Writes at `at`. What is there already stays if it is the same, as far as both go: who follows
@@ -123,27 +126,21 @@ impl Disk for SystemDisk {
     }
 
     fn create(&mut self, path: &Path, content: &[u8], mode: Mode) -> io::Result<()> {
-        let directory = parent(path);
-        fs::create_dir_all(directory)?;
-        let bits = match mode {
-            Mode::Group => 0o640,
-            Mode::World => 0o644,
-        };
-        let mut file =
-            OpenOptions::new().write(true).create(true).truncate(true).mode(bits).open(path)?;
-        file.write_all(content)?;
-        if mode == Mode::World {
-            // The process's umask does not decide what the configuration does.
-            file.set_permissions(fs::Permissions::from_mode(bits))?;
-        }
-        file.sync_all()?;
-        // Also when it has been there: an earlier try may have failed just here.
-        sync_directory(directory)
+        make(path, mode, true, |mut file| file.write_all(content))
+    }
+
+    fn pad(&mut self, path: &Path, length: u64, mode: Mode) -> io::Result<()> {
+        make(path, mode, false, |file| {
+            if file.metadata()?.len() < length { file.set_len(length) } else { Ok(()) }
+        })
     }
 
     fn overwrite(&mut self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let file = OpenOptions::new().write(true).open(path)?;
         file.write_all_at(bytes, 0)?;
+        if file.metadata()?.len() > bytes.len() as u64 {
+            file.set_len(bytes.len() as u64)?;
+        }
         file.sync_data()
     }
 
@@ -180,6 +177,31 @@ impl Disk for SystemDisk {
         }
         Ok(found)
     }
+}
+
+/// Opens or makes a file, lets `fill` write it, and syncs it with its directory.
+fn make(
+    path: &Path,
+    mode: Mode,
+    truncate: bool,
+    fill: impl FnOnce(&File) -> io::Result<()>,
+) -> io::Result<()> {
+    let directory = parent(path);
+    fs::create_dir_all(directory)?;
+    let bits = match mode {
+        Mode::Group => 0o640,
+        Mode::World => 0o644,
+    };
+    let file =
+        OpenOptions::new().write(true).create(true).truncate(truncate).mode(bits).open(path)?;
+    fill(&file)?;
+    if mode == Mode::World {
+        // The process's umask does not decide what the configuration does.
+        file.set_permissions(fs::Permissions::from_mode(bits))?;
+    }
+    file.sync_all()?;
+    // Also when it has been there: an earlier try may have failed just here.
+    sync_directory(directory)
 }
 
 fn write(path: &Path, at: u64, bytes: &[u8]) -> io::Result<File> {

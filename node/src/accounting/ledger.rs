@@ -1,60 +1,98 @@
-//! The collector's ledger on disk: two slots written in turn, so that one of them is always whole.
+//! The collector's ledger on disk: two slots with the same content, written one after the other.
+//! One of them is whole after any crash, and either one restores the other when it is damaged.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use prost::Message as _;
-use tracing::error;
+use rustix::io::Errno;
+use tracing::warn;
 
 use super::disk::{Disk, Mode};
+use super::integrity::{MISMATCH, MISSING};
 use super::wire;
+use crate::queue::damage::{DamageLog, FileKind};
 
 /// Sequence number, length of the ledger, checksum of both and the ledger.
 const HEAD_BYTES: usize = 16;
 
-/// Where the ledger is kept, and which slot was written last.
+/// Where the ledger is kept, and what was written last.
 #[derive(Debug)]
 pub(crate) struct LedgerSlots {
     directory: PathBuf,
     sequence: u64,
+    /// What both slots should hold; empty before the first write.
+    bytes: Vec<u8>,
 }
 
 impl LedgerSlots {
     /// Reads the newer of the two slots that is whole. Without any, the ledger is empty.
     pub(crate) fn load(disk: &impl Disk, directory: PathBuf) -> io::Result<(Self, wire::Ledger)> {
-        let mut newest: Option<(u64, wire::Ledger)> = None;
-        let mut damaged = 0;
-        for slot in 0..2 {
-            let path = directory.join(slot_name(slot));
-            match disk.read(&path)?.map(|bytes| decode(&bytes)) {
-                None => {}
-                Some(None) => damaged += 1,
-                Some(Some(read)) if newest.as_ref().is_none_or(|n| n.0 < read.0) => {
-                    newest = Some(read);
-                }
-                Some(Some(_)) => {}
-            }
-        }
-        if newest.is_none() && damaged == 2 {
-            error!("The accounting ledger in {} cannot be read.", directory.display());
-        }
+        let read = |slot| read_slot(disk, &directory.join(slot_name(slot)));
+        let newest = [read(0)?, read(1)?].into_iter().flatten().max_by_key(|slot| slot.0);
+        let bytes = newest.as_ref().map(|(sequence, ledger)| encode(*sequence, ledger));
         let (sequence, ledger) = newest.unwrap_or_default();
-        Ok((Self { directory, sequence }, ledger))
+        Ok((Self { directory, sequence, bytes: bytes.unwrap_or_default() }, ledger))
     }
 
-    /// Writes the ledger over the older slot.
+    /// Writes the ledger to both slots.
     pub(crate) fn store(&mut self, disk: &mut impl Disk, ledger: &wire::Ledger) -> io::Result<()> {
         let sequence = self.sequence + 1;
-        let path = self.directory.join(slot_name(sequence % 2));
         let bytes = encode(sequence, ledger);
-        match disk.overwrite(&path, &bytes) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                disk.create(&path, &bytes, Mode::Group)?;
-            }
-            written => written?,
+        // Older releases write only the first of these.
+        for slot in [sequence % 2, self.sequence % 2] {
+            write_slot(disk, &self.directory.join(slot_name(slot)), &bytes)?;
         }
-        self.sequence = sequence;
+        (self.sequence, self.bytes) = (sequence, bytes);
         Ok(())
+    }
+
+    /// Rewrites a slot that is damaged, which it reports, or that holds an earlier ledger.
+    pub(crate) fn check(&self, disk: &mut impl Disk, damage: &DamageLog) {
+        if self.bytes.is_empty() {
+            return;
+        }
+        for path in [0, 1].map(|slot| self.directory.join(slot_name(slot))) {
+            match read_slot(disk, &path) {
+                Ok(Ok((sequence, _))) if sequence < self.sequence => {}
+                // The second slot need not exist before the second write.
+                Ok(Err(_)) if self.sequence == 1 => {}
+                Ok(Err(problem)) => damage.found(FileKind::Accounting, &path, problem),
+                Ok(Ok(_)) => {
+                    // A later write has done what a failed repair could not.
+                    damage.repaired(&path);
+                    continue;
+                }
+                Err(_) => continue,
+            }
+            match write_slot(disk, &path, &self.bytes) {
+                Ok(()) => damage.repaired(&path),
+                Err(error) => warn!("Error writing {}: {error}", path.display()),
+            }
+        }
+    }
+}
+
+/// The ledger in a slot with its number, or what is wrong with the slot.
+fn read_slot(
+    disk: &impl Disk,
+    path: &Path,
+) -> io::Result<Result<(u64, wire::Ledger), &'static str>> {
+    match disk.read(path) {
+        Ok(bytes) => Ok(bytes.ok_or(MISSING).and_then(|bytes| decode(&bytes).ok_or(MISMATCH))),
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => {
+            Ok(Err("it cannot be read"))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn write_slot(disk: &mut impl Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    match disk.overwrite(path, bytes) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            disk.create(path, bytes, Mode::Group)
+        }
+        written => written,
     }
 }
 
@@ -100,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_torn_slot_leaves_the_ledger_before_it() {
+    fn a_torn_slot_leaves_the_other_one() {
         let directory = tempfile::tempdir().unwrap();
         let place = || directory.path().to_owned();
         let ledger = |applied| wire::Ledger { applied, ..wire::Ledger::default() };
@@ -114,11 +152,11 @@ mod tests {
         let whole = std::fs::read(&newest).unwrap();
         for cut in [0, 7, HEAD_BYTES, whole.len() - 1] {
             std::fs::write(&newest, &whole[..cut]).unwrap();
-            assert_eq!(LedgerSlots::load(&SystemDisk, place()).unwrap().1, ledger(4), "cut {cut}");
+            assert_eq!(LedgerSlots::load(&SystemDisk, place()).unwrap().1, ledger(5), "cut {cut}");
         }
         let mut flipped = whole;
         flipped[0] ^= 1;
         std::fs::write(&newest, &flipped).unwrap();
-        assert_eq!(LedgerSlots::load(&SystemDisk, place()).unwrap().1, ledger(4));
+        assert_eq!(LedgerSlots::load(&SystemDisk, place()).unwrap().1, ledger(5));
     }
 }

@@ -91,7 +91,7 @@ pub(crate) struct Collecting<D: Disk> {
 impl<D: Disk> Collecting<D> {
     pub(crate) fn new(archive: Archive<D>, board: Arc<Board>) -> Self {
         Self {
-            archive,
+            archive: archive.reporting_to(Arc::clone(&board.integrity)),
             board,
             founding: None,
             layout: Arc::default(),
@@ -151,6 +151,7 @@ impl<D: Disk> Collecting<D> {
             changes.put(Table::State, LAYOUT_KEY, &layout.encode_to_vec());
             self.set_layout(layout.clone());
         }
+        self.archive.expect(&entry, founding, committed.index, &self.marks);
         let mut rows = Vec::new();
         for batch in &entry.batches {
             self.take(batch, &mut rows, changes);
@@ -188,6 +189,7 @@ impl<D: Disk> Collecting<D> {
             }
             mark = at;
             match codec::read_record(&row.record) {
+                Ok(record) if self.archive.has_row(partition, at, &record) => {}
                 Ok(record) => rows.push(record),
                 Err(error) => error!("Accounting row {partition}:{}.{}: {error}.", at.index, at.n),
             }

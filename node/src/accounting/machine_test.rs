@@ -115,7 +115,10 @@ impl Replica {
 
 fn machine(disk: &MemoryDisk) -> Collecting<MemoryDisk> {
     let place = Place { base: "/base".into(), ledger: "/state".into() };
-    Collecting::new(Archive::new(disk.clone(), place, Box::new(GiveUp)), Board::new(7))
+    Collecting::new(
+        Archive::new(disk.clone(), place, Box::new(GiveUp)),
+        Board::new(7, Default::default()),
+    )
 }
 
 fn file(path: &str, kinds: &str, columns: &str) -> wire::AcctFile {

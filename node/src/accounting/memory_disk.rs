@@ -192,6 +192,12 @@ impl Disk for MemoryDisk {
         Ok(())
     }
 
+    fn pad(&mut self, path: &Path, length: u64, mode: Mode) -> io::Result<()> {
+        let mut bytes = self.read(path)?.unwrap_or_default();
+        bytes.resize(bytes.len().max(usize::try_from(length).expect("test files are small")), 0);
+        self.create(path, &bytes, mode)
+    }
+
     fn overwrite(&mut self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let mut content = self.0.lock();
         let fails = content.fails_now()?;

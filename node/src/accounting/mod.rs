@@ -13,9 +13,11 @@ mod cargo;
 mod collector;
 mod columns;
 mod disk;
+mod fetch;
 mod fields;
 mod filter;
 mod give_way;
+mod integrity;
 mod layout;
 mod ledger;
 mod machine;
@@ -25,8 +27,10 @@ mod naming;
 mod output;
 mod pipe;
 mod privacy;
+mod rewind;
 mod rotation;
 mod row;
+mod scrub;
 mod search;
 mod service;
 mod staged;
@@ -47,6 +51,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+pub use fetch::{AccountingFilesServer, FileService};
 pub use machine::CollectorMachine;
 pub(crate) use naming::Naming;
 pub use output::FileFigures;
@@ -58,12 +63,16 @@ pub use webhook::{Answer, Batch, PostFigures, WebServers};
 use crate::clock::Timestamp;
 use crate::config::settings::Config;
 use crate::id::{GroupId, MessageId, NodeId};
-use crate::queue::door::{Groups, Outbox, Propose};
+use crate::queue::damage::DamageLog;
+use crate::queue::door::{Groups, Meta, Outbox, Propose};
 use crate::queue::model::OutboxPosition;
+use crate::queue::raft::Peers;
 use archive::Place;
 use board::Board;
 use collector::{ASKS_MAX, Collector, LayoutSource};
 use give_way::GiveWay;
+use integrity::Integrity;
+use scrub::{Scrub, Verifier};
 use search::Series;
 use streamer::{Progress, Streamer};
 use webhook::Webhooks;
@@ -90,7 +99,17 @@ impl Foundation {
     /// beside its store, for the record of what the files hold; lost with the store or not at all.
     #[must_use]
     pub fn new(base: PathBuf, state: PathBuf) -> Self {
-        Self { place: Place { base, ledger: state }, board: Board::new(rand::random()) }
+        let integrity = Integrity::new(base.clone(), DamageLog::default(), false);
+        let board = Board::new(rand::random(), integrity);
+        Self { place: Place { base, ledger: state }, board }
+    }
+
+    /// Reports damaged files to `damage`. A member of a cluster (`is_member`) waits for good copies
+    /// of them; another node reports them as lost. To be called before [`Self::machine`].
+    #[must_use]
+    pub fn reporting_to(self, damage: DamageLog, is_member: bool) -> Self {
+        let integrity = Integrity::new(self.place.base.clone(), damage, is_member);
+        Self { board: Board::new(self.board.proposer, integrity), ..self }
     }
 
     /// The machine of [`GroupId::ACCOUNTING`]. One at a time may be in use.
@@ -219,6 +238,22 @@ impl Accounting {
         let stopping = self.stopping.subscribe();
         let task = GiveWay { board: Arc::clone(&self.board), groups, me, stopping };
         self.tasks.lock().push(tokio::spawn(task.run()));
+    }
+
+    /// Starts to verify this node's files in the background, and to repair damaged ones from other
+    /// replicas. To be called once, on the runtime.
+    pub fn scrub(&self, meta: Arc<dyn Meta>, peers: Arc<dyn Peers>) {
+        let verifier = Verifier {
+            integrity: Arc::clone(&self.board.integrity),
+            stopping: self.stopping.subscribe(),
+        };
+        self.tasks.lock().push(tokio::spawn(Scrub { verifier, meta, peers }.run()));
+    }
+
+    /// The gRPC service from which other replicas fetch good copies of their damaged files.
+    #[must_use]
+    pub fn file_service(&self) -> AccountingFilesServer<FileService> {
+        AccountingFilesServer::new(FileService { board: Arc::clone(&self.board) })
     }
 
     /// The gRPC service, for the server that other nodes reach.
@@ -364,3 +399,6 @@ mod tests;
 
 #[cfg(test)]
 mod cluster_test;
+
+#[cfg(test)]
+mod integrity_test;

@@ -9,6 +9,8 @@ use crate::clock::Timestamp;
 
 /// Finished files of a series that a snapshot takes along, unless they were moved.
 const CLOSED_MAX: usize = 8;
+/// Batches for a web server whose checksums are kept while they wait.
+const BATCHES_MAX: usize = 2048;
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -76,6 +78,7 @@ pub(crate) fn finish(series: &mut wire::Series, move_to: &str) {
         move_to: move_to.to_owned(),
         length_bytes: open.length_bytes,
         counts: open.counts,
+        checksum: open.checksum,
     };
     if move_to.is_empty() {
         series.closed.push(finished);
@@ -98,6 +101,7 @@ pub(crate) fn has_another(ledger: &wire::Ledger, path: &str, name: &str) -> bool
 
 /// Finished files that stay where they are need not all be known.
 pub(crate) fn forget_old(series: &mut wire::Series) {
-    let beyond = series.closed.len().saturating_sub(CLOSED_MAX);
+    let most = if series.posts_from.is_empty() { CLOSED_MAX } else { BATCHES_MAX };
+    let beyond = series.closed.len().saturating_sub(most);
     series.closed.drain(..beyond);
 }

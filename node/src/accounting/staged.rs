@@ -1,9 +1,11 @@
 //! Batches for a web server on their way: the finished files of a series that it does not have yet.
 //!
 //! They are what lies in the directory between the first batch and the one being written. The
-//! ledger names those two, so that it does not grow while the server is away; a batch that was
-//! posted is removed by an entry of the group's log, on every replica.
+//! ledger names those two, and holds checksums of only the newest, so that its size is bounded while
+//! the server is away; a batch that was posted is removed by an entry of the group's log, on every
+//! replica.
 
+use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 
@@ -66,13 +68,15 @@ fn turn(naming: &Naming, name: &str) -> Option<Turn> {
 pub(crate) fn tell_all(disk: &impl Disk, base: &Path, ledger: &mut wire::Ledger) -> io::Result<()> {
     for series in &mut ledger.series {
         let Some(staged) = Staged::of(base, series) else { continue };
-        series.closed.clear();
+        let known = series.closed.drain(..).filter(|file| file.checksum.is_some());
+        let mut known: HashMap<_, _> = known.map(|file| (file.name.clone(), file)).collect();
         for name in staged.list(disk)? {
             // One that has just been posted is gone.
             let Some(length_bytes) = disk.length(&staged.directory().join(&name))? else {
                 continue;
             };
-            series.closed.push(wire::Finished { name, length_bytes, ..wire::Finished::default() });
+            let unlisted = wire::Finished { name, length_bytes, ..wire::Finished::default() };
+            series.closed.push(known.remove(&unlisted.name).unwrap_or(unlisted));
         }
     }
     Ok(())

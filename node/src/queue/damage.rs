@@ -137,6 +137,17 @@ impl DamageLog {
         true
     }
 
+    /// How far the repair of a file has come; none when it is not known to be damaged.
+    #[must_use]
+    pub fn state(&self, path: &Path) -> Option<Repair> {
+        self.0.lock().iter().find(|known| known.path == path).map(|known| known.repair)
+    }
+
+    /// Drops the record of a file that an operator has removed or restored.
+    pub fn forget(&self, path: &Path) {
+        self.0.lock().retain(|known| known.path != path);
+    }
+
     /// All records, oldest first.
     #[must_use]
     pub fn records(&self) -> Vec<Damage> {

@@ -85,6 +85,7 @@ fn services(parts: &Arc<Parts>, asked: &Arc<admin::Ports>) -> Routes {
     services
         .add_service(parts.queue.peer_service())
         .add_service(parts.accounting.service())
+        .add_service(parts.accounting.file_service())
         .add_service(parts.limits.service())
         .add_service(InDoubtService::server(Arc::clone(&parts.foreign)))
         .add_service(parts.tunnels.server())

@@ -223,6 +223,11 @@ fn look_after(parts: &Arc<Parts>, asked: &Ports) -> Vec<JoinHandle<()>> {
     let Parts { runtime, queue, delivery, config, names, .. } = &**parts;
     let (ingress, sending) = (Arc::clone(&asked.ingress), Arc::clone(&asked.delivery));
     let credentials = Arc::clone(&parts.credentials);
+    let _inside = runtime.enter();
+    parts.accounting.scrub(queue.clone(), queue.peers());
+    if queue.cluster().borrow().identity.is_some() {
+        credentials.report_if_missing();
+    }
     let secrets = Arc::clone(&parts.ticket_secrets);
     let mut tasks = parts.encryption.begin(runtime);
     tasks.extend([
@@ -230,6 +235,7 @@ fn look_after(parts: &Arc<Parts>, asked: &Ports) -> Vec<JoinHandle<()>> {
         runtime.spawn(watch_actors(Arc::clone(parts))),
         runtime.spawn(parts.ingress.watch_memory()),
         runtime.spawn(precache::keep(Arc::clone(config), Arc::clone(&names.usual))),
+        runtime.spawn(Arc::clone(&credentials).keep_scrubbing()),
         runtime.spawn(renewal::run(credentials, queue.clone(), partitions(queue))),
         runtime.spawn(certificates::watch(Arc::clone(parts))),
         runtime.spawn(reload::follow(Arc::clone(parts))),

@@ -48,7 +48,8 @@ impl Opened {
     ) -> Result<Self> {
         let base = std::env::current_dir().context("the working directory is gone")?;
         let local = &opening.local;
-        let foundation = Foundation::new(base, local.server.spool.join("accounting"));
+        let foundation = Foundation::new(base, local.server.spool.join("accounting"))
+            .reporting_to(damage.clone(), credentials.card().is_some());
         let peers: Arc<dyn Peers> = transport(credentials);
         let spool = &local.server.spool;
         if rebuild::is_rebuilding(&store_repair::store_dir(spool)) {

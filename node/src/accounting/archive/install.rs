@@ -114,6 +114,9 @@ fn put_in_place(disk: &mut impl Disk, item: &Item) -> io::Result<()> {
 fn merged(own: &wire::Ledger, received: wire::Ledger, same_log: bool) -> wire::Ledger {
     let mut next = received;
     next.series.iter_mut().for_each(forget_old);
+    for open in next.series.iter_mut().filter_map(|one| one.open.as_mut()) {
+        open.withheld = false;
+    }
     if !same_log {
         return next;
     }

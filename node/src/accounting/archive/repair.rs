@@ -3,11 +3,15 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use tracing::error;
 
-use super::{Archive, finish, report_interference};
+use super::check::shortfall;
+use super::{Archive, finish};
+use crate::accounting::cargo;
 use crate::accounting::disk::Disk;
+use crate::accounting::integrity::Integrity;
 use crate::accounting::naming::Naming;
 use crate::accounting::wire;
 use crate::queue::machine::MachineError;
@@ -16,8 +20,8 @@ impl<D: Disk> Archive<D> {
     /// Tries once. A directory that cannot be used holds up the rows, when there are some, and not
     /// the start of the node.
     pub(super) fn repair_if_it_works(&mut self) {
-        let Self { disk, place, ledger, .. } = self;
-        let result = repair(disk, &place.base, ledger);
+        let Self { disk, place, ledger, integrity, .. } = self;
+        let result = repair(disk, &place.base, ledger, integrity);
         if let Err(e) = &result {
             error!("Error looking after accounting files: {e}");
         }
@@ -29,10 +33,10 @@ impl<D: Disk> Archive<D> {
         if self.repaired {
             return Ok(());
         }
-        let base = self.place.base.clone();
+        let (base, integrity) = (self.place.base.clone(), Arc::clone(&self.integrity));
         let mut ledger = self.ledger.clone();
         self.insist("bring accounting files in line with the ledger", |disk| {
-            repair(disk, &base, &mut ledger)
+            repair(disk, &base, &mut ledger, &integrity)
         })?;
         self.ledger = ledger;
         self.repaired = true;
@@ -40,7 +44,12 @@ impl<D: Disk> Archive<D> {
     }
 }
 
-fn repair(disk: &mut impl Disk, base: &Path, ledger: &mut wire::Ledger) -> io::Result<()> {
+fn repair(
+    disk: &mut impl Disk,
+    base: &Path,
+    ledger: &mut wire::Ledger,
+    integrity: &Integrity,
+) -> io::Result<()> {
     for one in &mut ledger.series {
         let directory = Naming::new(base, &one.path).directory;
         while let Some(name) = one.begun.last() {
@@ -51,7 +60,7 @@ fn repair(disk: &mut impl Disk, base: &Path, ledger: &mut wire::Ledger) -> io::R
             abandon(disk, &directory, name)?;
             one.abandoned.pop();
         }
-        check_open(disk, &directory, one)?;
+        check_open(disk, base, one, integrity)?;
     }
     Ok(())
 }
@@ -69,11 +78,18 @@ fn abandon(disk: &mut impl Disk, directory: &Path, name: &str) -> io::Result<()>
     }
 }
 
-fn check_open(disk: &impl Disk, directory: &Path, one: &mut wire::Series) -> io::Result<()> {
-    let Some(open) = &one.open else { return Ok(()) };
-    let path = directory.join(&open.name);
-    if disk.length(&path)?.is_none_or(|length| length < open.length_bytes) {
-        report_interference(&path);
+/// Ends an open file that is missing or truncated, unless another replica can supply it.
+fn check_open(
+    disk: &impl Disk,
+    base: &Path,
+    one: &mut wire::Series,
+    integrity: &Integrity,
+) -> io::Result<()> {
+    if let Some(file) = cargo::open_item(one, base)
+        && !integrity.can_fetch(file.checksum)
+        && let Some(problem) = shortfall(disk.length(&file.path)?, &file)
+    {
+        integrity.report(&file, &problem);
         finish(one, "");
     }
     Ok(())

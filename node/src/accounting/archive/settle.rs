@@ -6,6 +6,8 @@
 //! after them. Until then a crash costs nothing: the entries come again, and their rows go where they
 //! were. Where a file begins, ends or is about to go, nothing waits.
 
+use std::sync::Arc;
+
 use super::{Archive, is_interference};
 use crate::accounting::disk::Disk;
 use crate::accounting::wire;
@@ -39,10 +41,13 @@ impl<D: Disk> Archive<D> {
     /// Puts a ledger on stable storage, after the files that it tells of.
     pub(super) fn commit(&mut self, ledger: wire::Ledger) -> Result<(), MachineError> {
         self.sync_files()?;
-        let mut slots = self.slots.take().expect("the archive is opened before it is used");
-        let stored = self.insist("write the accounting ledger", |disk| slots.store(disk, &ledger));
-        self.slots = Some(slots);
-        stored?;
+        let integrity = Arc::clone(&self.integrity);
+        // The write would hide damage that the scrub has not seen yet.
+        integrity.check_ledger(&mut self.disk);
+        self.insist("write the accounting ledger", |disk| {
+            let mut slots = integrity.slots.lock();
+            slots.as_mut().expect("the archive is opened before it is used").store(disk, &ledger)
+        })?;
         self.ledger = ledger;
         self.settled = true;
         self.publish();

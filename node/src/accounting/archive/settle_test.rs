@@ -135,7 +135,7 @@ fn rows_of_many_entries_are_synced_together() {
     assert_eq!(disk.syncs(), before);
     archive.settle().unwrap();
     archive.settle().unwrap();
-    assert_eq!(disk.syncs(), before + 2, "the file and the ledger");
+    assert_eq!(disk.syncs(), before + 3, "the file and both slots of the ledger");
 }
 
 #[test]

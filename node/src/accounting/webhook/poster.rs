@@ -16,6 +16,7 @@ use super::{Answer, Batch, PostFigures, WebServers};
 use crate::accounting::board::Board;
 use crate::accounting::collector::Ask;
 use crate::accounting::disk::SystemDisk;
+use crate::accounting::integrity::{self, MISMATCH};
 use crate::accounting::staged::Staged;
 use crate::accounting::wire;
 use crate::clock::{Timestamp, monotonic};
@@ -48,8 +49,13 @@ impl Poster {
             };
             let unanswered = |text| Answer { text, ..Answer::default() };
             let answer = match self.read(staged, &name).await {
-                Ok(Some(body)) => self.post(&name, body).await,
-                Ok(None) => {
+                Ok(Some(body)) if self.awaits_repair(staged, &name, &body) => {
+                    let pause = backlog.refuse(&name, monotonic(), self.longest_pause);
+                    self.failed(&format!("{name} is damaged"), "it waits for its repair", pause);
+                    continue;
+                }
+                Ok(Some(body)) if !body.is_empty() => self.post(&name, body).await,
+                Ok(_) => {
                     self.remove(&name, &mut backlog).await;
                     continue;
                 }
@@ -93,15 +99,30 @@ impl Poster {
     }
 
     /// The content of a batch. None when there is nothing to post: `delete-after`, or the operator,
-    /// was faster; or there was never a record in it.
+    /// was faster.
     async fn read(&self, staged: &Staged, name: &str) -> Result<Option<Bytes>, String> {
         let path = staged.directory().join(name);
         let read = spawn_blocking(move || std::fs::read(path)).await;
         match read.unwrap_or_else(|e| Err(io::Error::other(e))) {
-            Ok(body) => Ok(Some(body).filter(|body| !body.is_empty()).map(Bytes::from)),
+            Ok(body) => Ok(Some(body.into())),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(e) => Err(format!("{name} cannot be read: {e}")),
         }
+    }
+
+    /// Verifies a batch, and reports it if it is damaged. Without a good copy it is posted as it is,
+    /// for the sake of its other records.
+    fn awaits_repair(&self, staged: &Staged, name: &str, body: &[u8]) -> bool {
+        let integrity = &self.board.integrity;
+        let Some(file) = integrity.file(&staged.directory().join(name)) else {
+            return false;
+        };
+        let rows = usize::try_from(file.length_bytes).ok().and_then(|length| body.get(..length));
+        if file.checksum.is_none() || rows.map(|rows| integrity::extend(0, rows)) == file.checksum {
+            return false;
+        }
+        integrity.report(&file, MISMATCH);
+        integrity.is_being_repaired(&file.path)
     }
 
     async fn post(&self, name: &str, body: Bytes) -> Result<Answer, String> {
