@@ -18,6 +18,7 @@ pub mod network;
 pub mod node;
 pub mod parcel;
 pub mod place;
+pub mod ports;
 pub mod programs;
 pub mod proxy;
 pub mod receiver;

@@ -1,6 +1,6 @@
 //! Where the nodes of a cluster live: on loopback addresses, or in network namespaces.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use anyhow::{Result, bail};
 
@@ -77,12 +77,12 @@ impl Place {
     ///
     /// When there is none.
     pub fn free_port(&self, node: u8) -> Result<SocketAddr> {
-        // A namespace is empty; any port will do, and the host cannot bind its address.
-        if let Self::Namespaces(network) = self {
-            let port = 20_000 + rand::random::<u16>() % 10_000;
-            return Ok(SocketAddr::new(network.address(node), port));
-        }
-        Ok(TcpListener::bind((self.address(node), 0))?.local_addr()?)
+        // The host cannot bind the address of a namespace, in which every port is free.
+        let probed = match self {
+            Self::Loopback(_) => self.address(node),
+            Self::Namespaces(_) => Ipv4Addr::LOCALHOST.into(),
+        };
+        Ok(SocketAddr::new(self.address(node), crate::ports::reserve(probed)?))
     }
 
     /// The packet filter.

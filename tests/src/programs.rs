@@ -40,14 +40,14 @@ pub async fn try_run(program: &str, arguments: &[&str]) -> Result<(bool, String)
     Ok((output.status.success(), text))
 }
 
-/// A free port of 127.0.0.1 for a program that cannot choose one itself. Another process could
-/// take it before the program does; tests that use it fail then, and do not pass wrongly.
+/// A free port of 127.0.0.1 for a program that cannot choose one itself. No other test gets it
+/// while this process runs.
 ///
 /// # Errors
 ///
 /// When there is none.
 pub fn free_port() -> Result<u16> {
-    Ok(std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
+    crate::ports::reserve([127, 0, 0, 1].into())
 }
 
 /// Where `make test` puts programs that no package manager installs here.

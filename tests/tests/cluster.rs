@@ -39,7 +39,7 @@ const PARTED: Scenario = Scenario::new(
 .needs(Needs::Namespaces);
 
 fn check(outcome: &Outcome) -> Result<()> {
-    let name = outcome.name;
+    let name = &outcome.name;
     let judgement = outcome.judgement.as_ref().map_err(|why| anyhow!("{name}: {why}"))?;
     let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();
     ensure!(broken.is_empty(), "{name}: {}\n{:?}", broken.join("\n"), judgement.figures);
@@ -59,11 +59,6 @@ async fn a_kill_a_drain_and_a_lost_disk_lose_no_mail() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_a_majority_accepts_nothing_and_nothing_is_lost() -> Result<()> {
     let _turn = TURN.lock().await;
-    match run(&PARTED, OPTIONS).await {
-        Ok(outcome) => check(&outcome),
-        Err(why) => {
-            eprintln!("skipped, this machine cannot part nodes: {why}");
-            Ok(())
-        }
-    }
+    let outcome = run(&PARTED, OPTIONS).await;
+    check(&outcome.map_err(|why| anyhow!("this machine cannot partition nodes: {why}"))?)
 }

@@ -1,7 +1,7 @@
 //! The same servers and TLSA records judged by Postfix (`posttls-finger -l dane`) and by us.
 //!
 //! Postfix asks the system's resolver, so this runs in a network of its own with a name server that
-//! validates. Without the right to make one there is nothing to compare.
+//! validates. Without the right to make one the test fails.
 
 use std::path::Path;
 
@@ -137,10 +137,8 @@ async fn prepare(place: &Path, servers: &[Identity], cases: &[Case]) -> Result<(
 
 #[tokio::test]
 async fn servers_are_judged_as_postfix_judges_them() -> Result<()> {
-    if !try_run("unshare", &["-mn", "true"]).await?.0 {
-        eprintln!("nothing is compared with Postfix: no network of one's own can be made here");
-        return Ok(());
-    }
+    let (allowed, said) = try_run("unshare", &["-mn", "true"]).await?;
+    ensure!(allowed, "this test needs mount and network namespaces: {said}");
     let directory = TempDir::new()?;
     let names: Vec<String> = (0..12).map(|n| format!("mx.c{n}.signed")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();

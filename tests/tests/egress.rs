@@ -128,10 +128,7 @@ fn from(messages: &[Received], helo: &str) -> Vec<IpAddr> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mail_leaves_from_addresses_of_other_nodes_or_goes_on_or_waits() -> Result<()> {
-    if let Err(why) = Network::available() {
-        eprintln!("not tried: {why}");
-        return Ok(());
-    }
+    Network::available().map_err(anyhow::Error::msg)?;
     let mut site = Site::start().await?;
     what_a_dead_leader_left_through_another_node_is_unknown(&mut site).await?;
     a_body_goes_once_through_the_owner(&site).await?;

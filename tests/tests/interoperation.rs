@@ -170,8 +170,7 @@ async fn comes_in(site: &Site) -> Result<()> {
 
 async fn interoperates(make: Make) -> Result<()> {
     if let Some(why) = make.unavailable().await? {
-        eprintln!("mail is not exchanged with {make:?}: {why}");
-        return Ok(());
+        bail!("{make:?} cannot run: {why}");
     }
     let site = Site::start(make).await?;
     goes_out(&site).await?;
