@@ -48,6 +48,23 @@ pub struct Launch {
     pub program: Option<PathBuf>,
 }
 
+/// The error of a start when `mtad` exits before it is ready.
+#[derive(Debug)]
+pub struct EarlyExit {
+    /// How it ended.
+    pub status: ExitStatus,
+    /// Its standard error.
+    pub stderr: String,
+}
+
+impl std::fmt::Display for EarlyExit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "mtad ended before it was ready:\n{}({})", self.stderr, self.status)
+    }
+}
+
+impl std::error::Error for EarlyExit {}
+
 /// The directives that every test node needs: spool, log and administration in its directory.
 #[must_use]
 pub fn base_config(directory: &Path) -> String {
@@ -143,8 +160,9 @@ impl Node {
                 return Ok(());
             }
         }
-        let errors = std::fs::read_to_string(self.directory.join("stderr")).unwrap_or_default();
-        bail!("mtad ended before it was ready:\n{errors}")
+        let status = self.child.wait().await?;
+        let stderr = std::fs::read_to_string(self.directory.join("stderr")).unwrap_or_default();
+        Err(EarlyExit { status, stderr }.into())
     }
 
     /// The process.
@@ -274,8 +292,17 @@ impl Node {
 ///
 /// When it fails or takes more than a minute; the error holds what it printed.
 pub async fn mtactl(directory: &Path, arguments: &[&str]) -> Result<String> {
+    mtactl_as(&program("mtactl"), directory, arguments).await
+}
+
+/// Like [`mtactl`], with another build of that program.
+///
+/// # Errors
+///
+/// As for [`mtactl`].
+pub async fn mtactl_as(mtactl: &Path, directory: &Path, arguments: &[&str]) -> Result<String> {
     let words = arguments.join(" ");
-    let asked = Command::new(program("mtactl"))
+    let asked = Command::new(mtactl)
         .arg("--socket")
         .arg(directory.join("mtad.sock"))
         .args(arguments)

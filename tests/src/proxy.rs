@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -23,6 +24,9 @@ pub struct Way {
     pub stalled: bool,
     /// Connections are closed at once.
     pub refused: bool,
+    /// A connection stalls once it has carried this many bytes in one direction. A bulk transfer
+    /// stops at a known point that way, while heartbeats go on over another connection.
+    pub stalled_after_bytes: Option<u64>,
 }
 
 /// A running proxy; it ends when dropped.
@@ -30,6 +34,7 @@ pub struct Proxy {
     /// Where it listens.
     pub address: SocketAddr,
     way: watch::Sender<Way>,
+    has_stalled: Arc<AtomicBool>,
     _tasks: JoinSet<()>,
 }
 
@@ -48,23 +53,36 @@ impl Proxy {
         let address = listener.local_addr()?;
         let (way, watched) = watch::channel(Way::default());
         let mut tasks = JoinSet::new();
-        tasks.spawn(accept(listener, to, watched));
-        Ok(Self { address, way, _tasks: tasks })
+        let has_stalled = Arc::new(AtomicBool::new(false));
+        tasks.spawn(accept(listener, to, watched, Arc::clone(&has_stalled)));
+        Ok(Self { address, way, has_stalled, _tasks: tasks })
     }
 
     /// Changes the way, for open connections too.
     pub fn set(&self, way: Way) {
+        self.has_stalled.store(false, Ordering::SeqCst);
         self.way.send_replace(way);
+    }
+
+    /// Whether data has been held back since the last [`Self::set`].
+    #[must_use]
+    pub fn has_stalled(&self) -> bool {
+        self.has_stalled.load(Ordering::SeqCst)
     }
 }
 
-async fn accept(listener: TcpListener, to: SocketAddr, way: watch::Receiver<Way>) {
+async fn accept(
+    listener: TcpListener,
+    to: SocketAddr,
+    way: watch::Receiver<Way>,
+    has_stalled: Arc<AtomicBool>,
+) {
     let mut links = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => {
                 if let Ok((stream, _)) = accepted {
-                    links.spawn(link(stream, to, way.clone()));
+                    links.spawn(link(stream, to, way.clone(), Arc::clone(&has_stalled)));
                 }
             }
             Some(_) = links.join_next() => {}
@@ -72,7 +90,12 @@ async fn accept(listener: TcpListener, to: SocketAddr, way: watch::Receiver<Way>
     }
 }
 
-async fn link(near: TcpStream, to: SocketAddr, mut way: watch::Receiver<Way>) {
+async fn link(
+    near: TcpStream,
+    to: SocketAddr,
+    mut way: watch::Receiver<Way>,
+    has_stalled: Arc<AtomicBool>,
+) {
     if way.borrow().refused {
         return;
     }
@@ -81,8 +104,8 @@ async fn link(near: TcpStream, to: SocketAddr, mut way: watch::Receiver<Way>) {
     let _ = (near.set_nodelay(true), far.set_nodelay(true));
     let (near_read, near_write) = near.into_split();
     let (far_read, far_write) = far.into_split();
-    let there = pass(near_read, far_write, way.clone());
-    let back = pass(far_read, near_write, way.clone());
+    let there = pass(near_read, far_write, way.clone(), &has_stalled);
+    let back = pass(far_read, near_write, way.clone(), &has_stalled);
     tokio::select! {
         _ = async { tokio::join!(there, back) } => {}
         _ = way.wait_for(|way| way.refused) => {}
@@ -94,6 +117,7 @@ async fn pass(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     mut way: watch::Receiver<Way>,
+    has_stalled: &AtomicBool,
 ) {
     let (pieces, mut due) = mpsc::channel::<(Instant, Arc<[u8]>)>(PIECES);
     let reading = {
@@ -110,9 +134,17 @@ async fn pass(
         }
     };
     let writing = async move {
+        let mut carried_bytes = 0;
         while let Some((at, piece)) = due.recv().await {
             tokio::time::sleep_until(at).await;
-            let open = way.wait_for(|way| !way.stalled).await.is_ok();
+            let is_open = |way: &Way| {
+                let is_spent = way.stalled_after_bytes.is_some_and(|most| carried_bytes >= most);
+                let stalls = way.stalled || is_spent;
+                has_stalled.fetch_or(stalls, Ordering::SeqCst);
+                !stalls
+            };
+            let open = way.wait_for(is_open).await.is_ok();
+            carried_bytes += piece.len() as u64;
             if !open || to.write_all(&piece).await.is_err() {
                 return;
             }

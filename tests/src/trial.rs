@@ -64,6 +64,8 @@ pub struct Setting {
     pub disk_mib: Option<u32>,
     /// Puts a proxy before every cluster listener.
     pub proxies: bool,
+    /// Another `mtad` for the first start of every node.
+    pub program: Option<PathBuf>,
 }
 
 impl Setting {
@@ -71,7 +73,7 @@ impl Setting {
     #[must_use]
     pub fn new(nodes: u8, place: Place, directory: PathBuf, targets: Vec<Target>) -> Self {
         let (more, shim, disk_mib, proxies) = (String::new(), None, None, false);
-        Self { nodes, place, directory, targets, more, shim, disk_mib, proxies }
+        Self { nodes, place, directory, targets, more, shim, disk_mib, proxies, program: None }
     }
 }
 
@@ -99,7 +101,8 @@ impl Trial {
     ///
     /// When one of them cannot be started.
     pub async fn start(setting: Setting) -> Result<Self> {
-        let Setting { nodes, place, directory, targets, more, shim, disk_mib, proxies } = setting;
+        let Setting { nodes, place, directory, targets, more, shim, disk_mib, proxies, program } =
+            setting;
         let start = Instant::now();
         let by_address: Vec<IpAddr> = (0..64).map(|node| place.address(node)).collect();
         let name_node = move |name: &str, source: IpAddr| {
@@ -124,7 +127,7 @@ impl Trial {
         let shared = configuration(&targets, &receivers, &more);
         let encrypted = targets.iter().zip(0..).filter(|(target, _)| target.encrypted);
         let encrypted_only = encrypted.map(|(_, number)| number).collect();
-        let plan = Plan { nodes, place, directory, shared, shim, disk_mib, proxies };
+        let plan = Plan { nodes, place, directory, shared, shim, disk_mib, proxies, program };
         let cluster = Cluster::found(plan).await?;
         let (limits, faults, minorities) = Default::default();
         Ok(Self { cluster, receivers, ledger, start, limits, faults, minorities, encrypted_only })
@@ -267,8 +270,14 @@ impl Trial {
         let nodes = replicas.iter().map(|replica| replica.node);
         let best = nodes.map(|node| read(&self.cluster.member(node).directory));
         let best = best.collect::<Result<Vec<_>>>()?.into_iter().max_by_key(Vec::len);
+        Ok(History { queued, rows: best.unwrap_or_default(), replicas, ..self.traffic(sent) })
+    }
+
+    /// What the load source and the receivers saw, without anything that is read from the nodes.
+    #[must_use]
+    pub fn traffic(&self, sent: Vec<Sent>) -> History {
         let (connections, transactions, tried) = self.ledger.copy();
-        Ok(History {
+        History {
             sent,
             connections,
             transactions,
@@ -277,10 +286,8 @@ impl Trial {
             minorities: self.minorities.clone(),
             limits: self.limits.clone(),
             encrypted_only: self.encrypted_only.clone(),
-            queued,
-            rows: best.unwrap_or_default(),
-            replicas,
-        })
+            ..History::default()
+        }
     }
 
     /// The files of the nodes that have a replica of the accounting group, once they are the same,
@@ -333,7 +340,7 @@ fn configuration(targets: &[Target], receivers: &[Receiver], more: &str) -> Stri
 }
 
 /// Terminal rows of a node, in the order of the files.
-fn read(directory: &Path) -> Result<Vec<Row>> {
+pub(crate) fn read(directory: &Path) -> Result<Vec<Row>> {
     let row = |row: rows::Row| {
         let (_, recipient) = parcel::recognise(row.get("rcpt")?)?;
         Some(Row { recipient, delivered: row.get("type")? == "d" })

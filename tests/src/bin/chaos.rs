@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
+use convoy_tests::chaos::storage::Cell;
 use convoy_tests::chaos::{Options, Report, SCENARIOS, Scenario, run};
 use convoy_tests::network;
 use tokio::signal::unix::{SignalKind, signal};
@@ -40,16 +41,53 @@ struct Arguments {
 const EXAMPLES: &str = "Examples:
   chaos --list
   chaos --only kill-leader --seed 7
+  chaos --only storage-blob --only snapshot-sender
   chaos --minutes 60
 
 Exit status: 0 when every law was kept, 1 when one was broken or a run failed.";
+
+/// A scenario of steps under load, or a cell of the storage matrix.
+enum Run {
+    Steps(&'static Scenario),
+    Storage(Cell),
+}
+
+impl Run {
+    fn all() -> impl Iterator<Item = Self> {
+        SCENARIOS.iter().map(Self::Steps).chain(Cell::all().into_iter().map(Self::Storage))
+    }
+
+    fn name(&self) -> String {
+        match self {
+            Self::Steps(scenario) => scenario.name.to_owned(),
+            Self::Storage(cell) => cell.name(),
+        }
+    }
+
+    fn about(&self) -> String {
+        match self {
+            Self::Steps(scenario) => scenario.about.to_owned(),
+            Self::Storage(cell) => cell.about(),
+        }
+    }
+
+    async fn add_to(&self, report: &mut Report, seed: u64) {
+        match self {
+            Self::Steps(scenario) => match run(scenario, Options::new(seed)).await {
+                Ok(outcome) => report.outcomes.push(outcome),
+                Err(why) => report.skipped.push((scenario.name, why)),
+            },
+            Self::Storage(cell) => report.outcomes.push(cell.run(seed).await),
+        }
+    }
+}
 
 #[tokio::main]
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if arguments.list {
-        for Scenario { name, about, .. } in SCENARIOS {
-            println!("{name:16} {about}");
+        for run in Run::all() {
+            println!("{:40} {}", run.name(), run.about());
         }
         return ExitCode::SUCCESS;
     }
@@ -80,11 +118,11 @@ async fn interrupted() -> Result<&'static str> {
 async fn all(arguments: &Arguments) -> Result<bool> {
     let seed = arguments.seed.unwrap_or_else(|| u64::from(rand::random::<u32>()));
     println!("chaos: seed {seed}");
-    let wanted = |scenario: &&Scenario| {
+    let wanted = |scenario: &Run| {
         let mut only = arguments.only.iter();
-        arguments.only.is_empty() || only.any(|part| scenario.name.contains(part.as_str()))
+        arguments.only.is_empty() || only.any(|part| scenario.name().contains(part.as_str()))
     };
-    let chosen: Vec<&Scenario> = SCENARIOS.iter().filter(wanted).collect();
+    let chosen: Vec<Run> = Run::all().filter(wanted).collect();
     ensure!(!chosen.is_empty(), "no scenario has such a name; --list shows them");
     let end = arguments.minutes.map(|minutes| Instant::now() + Duration::from_secs(minutes * 60));
     let mut report = Report { seed, ..Report::default() };
@@ -93,12 +131,9 @@ async fn all(arguments: &Arguments) -> Result<bool> {
             if end.is_some_and(|end| Instant::now() > end) {
                 return finish(arguments, &report);
             }
-            let options = Options::new(seed.wrapping_add(round));
-            println!("chaos: {} (seed {}): {}", scenario.name, options.seed, scenario.about);
-            match run(scenario, options).await {
-                Ok(outcome) => report.outcomes.push(outcome),
-                Err(why) => report.skipped.push((scenario.name, why)),
-            }
+            let seed = seed.wrapping_add(round);
+            println!("chaos: {} (seed {seed}): {}", scenario.name(), scenario.about());
+            scenario.add_to(&mut report, seed).await;
             report.load_average = load_average();
             write(arguments, &report)?;
         }

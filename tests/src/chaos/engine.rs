@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep, timeout};
 use self::idle::idle;
 use super::report::{Idle, Outcome};
 use super::{AFTERWARDS, Needs, Scenario, Step, Who};
-use crate::cluster::fresh_directory;
 use crate::history::{Answer, At, Limit, Rule, Sent};
 use crate::laws::{Judgement, Law, Tolerance, Violation, judge};
 use crate::load::{Load, Pace, Source};
@@ -66,14 +65,7 @@ impl Options {
 pub async fn run(scenario: &Scenario, options: Options) -> Result<Outcome, String> {
     let started = Instant::now();
     let setting = setting(scenario).map_err(|error| format!("{error:#}"))?;
-    let mut outcome = Outcome {
-        name: scenario.name,
-        judgement: Err(String::new()),
-        takeovers: Vec::new(),
-        drains: Vec::new(),
-        idle: Idle::default(),
-        took: Duration::ZERO,
-    };
+    let mut outcome = Outcome::new(scenario.name);
     let tried = timeout(MOST, attempt(scenario, setting, options, &mut outcome)).await;
     outcome.judgement = match tried {
         Ok(Ok(judgement)) => Ok(judgement),
@@ -86,7 +78,7 @@ pub async fn run(scenario: &Scenario, options: Options) -> Result<Outcome, Strin
 
 fn setting(scenario: &Scenario) -> Result<Setting> {
     let root = || rustix::process::geteuid().is_root();
-    let directory = fresh_directory(&format!("convoy-chaos/{}", scenario.name))?;
+    let directory = super::directory(scenario.name)?;
     let place = if scenario.needs == Needs::Namespaces {
         Network::available().map_err(anyhow::Error::msg)?;
         Place::namespaces()?
@@ -263,11 +255,11 @@ impl Engine<'_> {
     async fn choose(&mut self, who: Who) -> Result<u8> {
         let cluster = &self.trial.cluster;
         let node = match who {
-            Who::Collector => cluster.leader("accounting").await?,
-            Who::Meta => cluster.leader("meta").await?,
+            Who::Collector => cluster.wait_leader("accounting").await?,
+            Who::Meta => cluster.wait_leader("meta").await?,
             // Shares of a limit are granted by the leader of a partition; that of the first one
             // grants as many as any other.
-            Who::Granting => cluster.leader("p0").await?,
+            Who::Granting => cluster.wait_leader("p0").await?,
             Who::Leader | Who::Follower => {
                 let status = cluster.status().await?;
                 let leads = |node: &u8| {
@@ -300,7 +292,7 @@ impl Engine<'_> {
         let cluster = &self.trial.cluster;
         for group in cluster.status().await?.groups {
             if group.name.starts_with('p') && group.leader.as_ref() != Some(&id) {
-                cluster.ask(&["cluster", "transfer", &group.name, &id]).await?;
+                cluster.transfer(&group.name, node).await?;
             }
         }
         Ok(())

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::report::{Idle, Outcome, quantile};
+use super::storage::Cell;
 use crate::laws::{Figures, Judgement, Law};
 
 /// From the kill of a leader until its mail is being sent again.
@@ -12,6 +13,8 @@ const TAKEOVER_P50: Duration = Duration::from_millis(1500);
 const TAKEOVER_P99: Duration = Duration::from_secs(3);
 /// A drain, when no transaction takes longer.
 const DRAIN: Duration = Duration::from_secs(5);
+/// From the start of a node with a damaged store until any node can be lost again.
+const RECOVERY: Duration = Duration::from_secs(60);
 const IDLE_CPU_PERCENT: f64 = 3.0;
 const IDLE_RSS_MIB: f64 = 150.0;
 
@@ -92,10 +95,19 @@ pub(super) fn figures(
         all.filter(|violation| violation.law == law).count()
     };
     let drained = !drains.is_empty();
+    let recoveries = |of_backlog: bool| {
+        let backlog = Cell::Backlog.name();
+        let chosen = outcomes.iter().filter(|outcome| (outcome.name == backlog) == of_backlog);
+        let mut times: Vec<_> = chosen.filter_map(|outcome| outcome.recovery).collect();
+        times.sort();
+        times
+    };
     vec![
         time("takeover after a kill, p50", takeovers, 0.5, TAKEOVER_P50),
         time("takeover after a kill, p99", takeovers, 0.99, TAKEOVER_P99),
         time("drain under load", drains, 1.0, DRAIN),
+        time("full redundancy after a storage fault", &recoveries(false), 1.0, RECOVERY),
+        time("full redundancy, 100,000 queued messages", &recoveries(true), 1.0, RECOVERY),
         count("drains that refused mail beyond 421", drained, broken(Law::Drain), 0),
         count("accepted recipients lost", any, sum(|figures| figures.lost), 0),
         count(

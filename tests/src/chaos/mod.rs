@@ -4,7 +4,9 @@ mod engine;
 mod figures;
 mod report;
 mod scenarios;
+pub mod storage;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 pub use engine::{Options, run};
@@ -138,3 +140,8 @@ pub enum Step {
 
 /// How long the load goes on after the last step.
 const AFTERWARDS: Duration = Duration::from_secs(3);
+
+/// An empty directory for a run. The process id keeps concurrent runs of one scenario apart.
+fn directory(name: &str) -> anyhow::Result<PathBuf> {
+    crate::cluster::fresh_directory(&format!("convoy-chaos/{name}-{}", std::process::id()))
+}

@@ -21,13 +21,15 @@ pub struct Idle {
 #[derive(Clone, Debug)]
 pub struct Outcome {
     /// Its name.
-    pub name: &'static str,
+    pub name: String,
     /// What the laws say; or why the run itself failed.
     pub judgement: Result<Judgement, String>,
     /// From each kill until the dead node's mail went on.
     pub takeovers: Vec<Duration>,
     /// How long each drain took.
     pub drains: Vec<Duration>,
+    /// From the start of a damaged or interrupted node until the cluster was fully redundant.
+    pub recovery: Option<Duration>,
     /// Before the load.
     pub idle: Idle,
     /// How long it all took.
@@ -35,6 +37,19 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    /// The outcome of a run that has not begun.
+    pub(super) fn new(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            judgement: Err(String::new()),
+            takeovers: Vec::new(),
+            drains: Vec::new(),
+            recovery: None,
+            idle: Idle::default(),
+            took: Duration::ZERO,
+        }
+    }
+
     /// Did the run go through, and were no laws broken?
     #[must_use]
     pub fn is_good(&self) -> bool {
@@ -101,7 +116,7 @@ impl Report {
     #[must_use]
     pub fn table(&self) -> String {
         let mut text = format!(
-            "{:16} {:6} {:>8} {:>9} {:>7} {:>6} {:>4} {:>9} {:>9} {:>12} {:>8}\n",
+            "{:40} {:6} {:>8} {:>9} {:>7} {:>6} {:>4} {:>9} {:>9} {:>12} {:>8} {:>8}\n",
             "scenario",
             "result",
             "accepted",
@@ -113,12 +128,13 @@ impl Report {
             "in flight",
             "rows -/twice",
             "takeover",
+            "recovery",
         );
         for outcome in &self.outcomes {
             text += &row(outcome);
         }
         for (name, why) in &self.skipped {
-            text += &format!("{name:16} skipped: {why}\n");
+            text += &format!("{name:40} skipped: {why}\n");
         }
         text += &format!("\n{:42} {:>12} {:>12}\n", "figure", "target", "measured");
         text.extend(self.figures().iter().map(Figure::line));
@@ -142,10 +158,10 @@ impl Report {
 }
 
 fn row(outcome: &Outcome) -> String {
-    let name = outcome.name;
+    let name = &outcome.name;
     let judgement = match &outcome.judgement {
         Ok(judgement) => judgement,
-        Err(why) => return format!("{name:16} FAILED {why}\n"),
+        Err(why) => return format!("{name:40} FAILED {why}\n"),
     };
     let (figures, good) = (&judgement.figures, judgement.violations.is_empty());
     let takeover = outcome
@@ -153,8 +169,9 @@ fn row(outcome: &Outcome) -> String {
         .iter()
         .max()
         .map_or(String::new(), |longest| format!("{} ms", longest.as_millis()));
+    let recovery = outcome.recovery.map_or(String::new(), |took| format!("{took:.1?}"));
     let mut text = format!(
-        "{name:16} {:6} {:8} {:9} {:7} {:6} {:4} {:9} {:9} {:>12} {takeover:>8}\n",
+        "{name:40} {:6} {:8} {:9} {:7} {:6} {:4} {:9} {:9} {:>12} {takeover:>8} {recovery:>8}\n",
         if good { "good" } else { "BROKEN" },
         figures.accepted,
         figures.delivered,
@@ -165,6 +182,9 @@ fn row(outcome: &Outcome) -> String {
         figures.in_flight,
         format!("{}/{}", figures.rows_missing, figures.rows_twice),
     );
+    if figures.lost_and_reported > 0 {
+        text += &format!("    {} lost, and salvage reported a loss\n", figures.lost_and_reported);
+    }
     for violation in &judgement.violations {
         text += &format!("    {violation}\n");
     }
@@ -179,6 +199,7 @@ fn outcome(outcome: &Outcome) -> Value {
         "took_ms": millis(outcome.took),
         "takeover_ms": ms(&outcome.takeovers),
         "drain_ms": ms(&outcome.drains),
+        "recovery_ms": outcome.recovery.map(millis),
         "idle": {"cpu_percent": outcome.idle.cpu_percent, "rss_mib": outcome.idle.rss_mib},
     });
     match &outcome.judgement {
@@ -208,6 +229,7 @@ fn figures(judgement: &Judgement) -> Value {
         "bounced": figures.bounced,
         "queued": figures.queued,
         "lost": figures.lost,
+        "lost_and_reported": figures.lost_and_reported,
         "in_doubt": figures.in_doubt,
         "duplicates": figures.duplicates,
         "repeated_by_source": figures.repeated,

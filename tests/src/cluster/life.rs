@@ -83,6 +83,25 @@ impl Cluster {
         self.start(number).await
     }
 
+    /// Starts several nodes at the same time, so that none waits for a majority in vain.
+    ///
+    /// # Errors
+    ///
+    /// When one does not get ready.
+    pub async fn restart_all(&mut self, numbers: &[u8]) -> Result<()> {
+        let mut starts = tokio::task::JoinSet::new();
+        for &number in numbers {
+            ensure!(matches!(self.member(number).state, State::Down), "node {number} is not down");
+            let launch = self.member(number).launch.clone();
+            starts.spawn(async move { (number, Node::launch(&launch).await) });
+        }
+        for (number, node) in starts.join_all().await {
+            let node = node.with_context(|| format!("node {number} does not start"))?;
+            self.member_mut(number).state = State::Running(node);
+        }
+        Ok(())
+    }
+
     /// Starts a node that is down with another program from now on; none is `mtad`.
     ///
     /// # Errors
@@ -145,6 +164,34 @@ impl Cluster {
         let proxies = self.members.iter().filter_map(|member| member.proxy.as_ref());
         proxies.for_each(|proxy| proxy.set(way));
         Ok(())
+    }
+
+    /// The proxy in front of a node's cluster listener.
+    ///
+    /// # Errors
+    ///
+    /// When there are no proxies.
+    pub fn proxy(&self, number: u8) -> Result<&Proxy> {
+        self.member(number).proxy.as_ref().context("there are no proxies between the nodes")
+    }
+
+    /// A running node.
+    ///
+    /// # Errors
+    ///
+    /// When it does not run.
+    pub fn node(&self, number: u8) -> Result<&Node> {
+        match &self.member(number).state {
+            State::Running(node) => Ok(node),
+            State::Paused(_) | State::Down | State::Gone => bail!("node {number} does not run"),
+        }
+    }
+
+    /// A node's log file so far.
+    #[must_use]
+    pub fn log(&self, number: u8) -> String {
+        let log = std::fs::read(self.member(number).directory.join("mtad.log"));
+        String::from_utf8_lossy(&log.unwrap_or_default()).into_owned()
     }
 
     /// The configuration that all share.

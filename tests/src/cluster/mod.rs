@@ -1,5 +1,6 @@
 //! A cluster of real nodes: founding and joining, kill, pause, restart, wipe and replacement.
 
+mod health;
 mod life;
 mod status;
 
@@ -15,7 +16,7 @@ pub use status::{GroupStatus, MemberStatus, Status};
 
 use crate::client::submit;
 use crate::disk::SmallDisk;
-use crate::node::{Launch, Node, json, mtactl};
+use crate::node::{Launch, Node, json, mtactl_as, program};
 use crate::place::Place;
 use crate::proxy::{Proxy, Way};
 use crate::shim::Shim;
@@ -24,8 +25,6 @@ use crate::shim::Shim;
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Between two questions.
 const PAUSE: Duration = Duration::from_millis(200);
-/// A replica that lags by so many entries at most is up to date.
-const LAG: u64 = 100;
 
 /// A cluster to be.
 pub struct Plan {
@@ -43,6 +42,8 @@ pub struct Plan {
     pub disk_mib: Option<u32>,
     /// Puts a proxy before every cluster listener.
     pub proxies: bool,
+    /// Another `mtad` for the first start of every node; its `mtactl` is in the same directory.
+    pub program: Option<PathBuf>,
 }
 
 impl Plan {
@@ -57,6 +58,7 @@ impl Plan {
             shim: None,
             disk_mib: None,
             proxies: false,
+            program: None,
         }
     }
 }
@@ -77,6 +79,7 @@ struct Template {
     shim: Option<Shim>,
     disk_mib: Option<u32>,
     proxies: bool,
+    program: Option<PathBuf>,
     clustered: bool,
 }
 
@@ -113,9 +116,9 @@ impl Cluster {
     ///
     /// When a node or a command fails, or the cluster does not become healthy in time.
     pub async fn found(plan: Plan) -> Result<Self> {
-        let Plan { nodes, place, directory, shared, shim, disk_mib, proxies } = plan;
+        let Plan { nodes, place, directory, shared, shim, disk_mib, proxies, program } = plan;
         let clustered = nodes > 1;
-        let plan = Template { directory, shared, shim, disk_mib, proxies, clustered };
+        let plan = Template { directory, shared, shim, disk_mib, proxies, program, clustered };
         let mut cluster = Self { place, members: Vec::new(), plan };
         let first = cluster.prepare().await?;
         cluster.start(first).await?;
@@ -169,6 +172,7 @@ impl Cluster {
         let mut launch = Launch {
             directory: directory.clone(),
             before: self.place.before(number),
+            program: self.plan.program.clone(),
             ..Launch::default()
         };
         if let Some(shim) = &self.plan.shim {
@@ -310,7 +314,9 @@ impl Cluster {
     ///
     /// When it fails.
     pub async fn mtactl(&self, number: u8, arguments: &[&str]) -> Result<String> {
-        mtactl(&self.member(number).directory, arguments).await
+        let Member { directory, launch, .. } = self.member(number);
+        let mtad = launch.program.clone().unwrap_or_else(|| program("mtad"));
+        mtactl_as(&mtad.with_file_name("mtactl"), directory, arguments).await
     }
 
     /// The data that `mtactl --json` prints of a node.
@@ -392,64 +398,6 @@ impl Cluster {
         let total = smtp.with_context(|| format!("no queue in {reply}"))? + other.unwrap_or(0);
         Ok(usize::try_from(total)?)
     }
-
-    /// Why the cluster is not healthy; none when it is: all members that run are reached and have the
-    /// newest configuration, every group is led and has its replicas, and no replica lags.
-    pub async fn ailment(&self) -> Option<String> {
-        if !self.plan.clustered {
-            return None;
-        }
-        let status = match self.status().await {
-            Ok(status) => status,
-            Err(error) => return Some(format!("{error:#}")),
-        };
-        let running: Vec<&str> =
-            self.all_running().iter().map(|n| self.member(*n).id.as_str()).collect();
-        for id in &running {
-            match status.members.iter().find(|member| member.id == **id) {
-                None => return Some(format!("{id} is no member")),
-                Some(member) if !member.reachable => return Some(format!("{id} is not reached")),
-                Some(_) => {}
-            }
-        }
-        let runs = |member: &&MemberStatus| running.contains(&member.id.as_str());
-        let mut versions = status.members.iter().filter(runs).map(|m| (m.configuration, &m.id));
-        let newest = versions.clone().max().map_or(0, |(version, _)| version);
-        if let Some((version, id)) = versions.find(|(version, _)| *version != newest) {
-            return Some(format!("{id} runs with configuration {version}, not {newest}"));
-        }
-        let wanted = running.len().min(3);
-        status.groups.iter().find_map(|group| ailing(group, &running, wanted))
-    }
-
-    /// Waits until the cluster is healthy.
-    ///
-    /// # Errors
-    ///
-    /// When it is not within two minutes; the error says what is wrong.
-    pub async fn wait_healthy(&self) -> Result<()> {
-        let end = Instant::now() + PATIENCE;
-        loop {
-            match self.ailment().await {
-                None => return Ok(()),
-                Some(why) if Instant::now() > end => bail!("the cluster is not healthy: {why}"),
-                Some(_) => sleep(PAUSE).await,
-            }
-        }
-    }
-}
-
-fn ailing(group: &GroupStatus, running: &[&str], wanted: usize) -> Option<String> {
-    let GroupStatus { name, leader, voters, lag, .. } = group;
-    let Some(leader) = leader else { return Some(format!("nobody leads {name}")) };
-    if !running.contains(&leader.as_str()) {
-        return Some(format!("{leader}, which does not run, leads {name}"));
-    }
-    let present = voters.iter().filter(|voter| running.contains(&voter.as_str())).count();
-    if present < wanted {
-        return Some(format!("{name} has {present} voters that run, not {wanted}"));
-    }
-    (*lag > LAG).then(|| format!("a replica of {name} lags by {lag}"))
 }
 
 /// The name that a node says in `EHLO`.

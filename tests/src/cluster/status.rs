@@ -10,6 +10,8 @@ pub struct Status {
     pub members: Vec<MemberStatus>,
     /// Raft groups.
     pub groups: Vec<GroupStatus>,
+    /// How many nodes can be lost together, whichever they are.
+    pub can_lose_any: u64,
 }
 
 /// A member.
@@ -40,6 +42,8 @@ pub struct GroupStatus {
     pub voters: Vec<String>,
     /// The most that a replica lags behind, in entries.
     pub lag: u64,
+    /// Every replica answers, and has applied all that the leader has.
+    pub is_caught_up: bool,
 }
 
 impl Status {
@@ -54,6 +58,7 @@ impl Status {
         Ok(Self {
             members: list(data, "member")?.iter().map(member).collect::<Result<_>>()?,
             groups: list(data, "group")?.iter().map(group).collect::<Result<_>>()?,
+            can_lose_any: data["canLoseAny"].as_u64().unwrap_or(0),
         })
     }
 
@@ -112,7 +117,11 @@ fn group(value: &Value) -> Result<GroupStatus> {
     let replicas = ["replica", "replicas"].iter().find_map(|name| value.get(name)?.as_array());
     let lags = replicas.into_iter().flatten().filter_map(|replica| number(replica, "lag"));
     let voters = ["voters", "voter"].iter().find_map(|name| value.get(name)?.as_array());
+    let is_caught_up = |replica: &Value| {
+        replica["reachable"] == true && number(replica, "applied") >= number(value, "applied")
+    };
     Ok(GroupStatus {
+        is_caught_up: replicas.is_some_and(|replicas| replicas.iter().all(is_caught_up)),
         name: text(value, "name"),
         leader: value.get("leader").and_then(node),
         term: number(value, "term").unwrap_or(0),

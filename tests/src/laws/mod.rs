@@ -110,6 +110,8 @@ pub struct Figures {
     pub queued: usize,
     /// Accepted, and nothing of all that.
     pub lost: usize,
+    /// Lost with a damaged store of a single node, for which `mtad --salvage` reported a loss.
+    pub lost_and_reported: usize,
     /// Nobody answered, or `4xx` to the final dot.
     pub in_doubt: usize,
     /// Came once more than needed, and the sender did not repeat it.

@@ -1,0 +1,276 @@
+//! Chooses a file of a stopped node, and damages it.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+
+const PAGE_BYTES: usize = 4096;
+
+/// A file of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum File {
+    /// The store's write-ahead log.
+    Log,
+    /// One of the store's tables.
+    Table,
+    /// The store's largest blob file.
+    Blob,
+    /// The store's `MANIFEST-*`.
+    Manifest,
+    /// The store's `CURRENT`.
+    Current,
+    /// The accounting file that is being written.
+    Accounting,
+    /// The newer checkpoint of the accounting files.
+    Ledger,
+    /// `identity.json`.
+    Identity,
+    /// The node's certificate and key.
+    Certificate,
+    /// The certificate of the cluster's CA.
+    Authority,
+}
+
+impl File {
+    pub(super) const ALL: [Self; 10] = [
+        Self::Log,
+        Self::Table,
+        Self::Blob,
+        Self::Manifest,
+        Self::Current,
+        Self::Accounting,
+        Self::Ledger,
+        Self::Identity,
+        Self::Certificate,
+        Self::Authority,
+    ];
+
+    /// Its part of a cell's name. It begins with the kind that the node reports.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Log => "log",
+            Self::Table => "table",
+            Self::Blob => "blob",
+            Self::Manifest => "manifest",
+            Self::Current => "manifest-current",
+            Self::Accounting => "accounting",
+            Self::Ledger => "accounting-ledger",
+            Self::Identity => "identity",
+            Self::Certificate => "identity-key",
+            Self::Authority => "identity-ca",
+        }
+    }
+
+    /// The kind of file that the node reports.
+    pub(super) fn kind(self) -> &'static str {
+        self.name().split_once('-').map_or(self.name(), |(kind, _)| kind)
+    }
+
+    pub(super) const fn about(self) -> &'static str {
+        match self {
+            Self::Log => "the write-ahead log",
+            Self::Table => "a table file",
+            Self::Blob => "a blob file",
+            Self::Manifest => "the store's MANIFEST",
+            Self::Current => "the store's CURRENT",
+            Self::Accounting => "the open accounting file",
+            Self::Ledger => "the accounting checkpoint",
+            Self::Identity => "identity.json",
+            Self::Certificate => "node.pem",
+            Self::Authority => "authority.pem",
+        }
+    }
+
+    /// Its directory below the node's, and the prefix and suffix of its name.
+    const fn pattern(self) -> (&'static str, &'static str, &'static str) {
+        match self {
+            Self::Log => ("spool/store", "", ".log"),
+            Self::Table => ("spool/store", "", ".sst"),
+            Self::Blob => ("spool/store", "", ".blob"),
+            Self::Manifest => ("spool/store", "MANIFEST-", ""),
+            Self::Current => ("spool/store", "CURRENT", "CURRENT"),
+            Self::Accounting => ("", "acct", ".csv"),
+            Self::Ledger => ("spool/accounting", "ledger.", ""),
+            Self::Identity => ("spool/cluster", "identity", ".json"),
+            Self::Certificate => ("spool/cluster", "node", ".pem"),
+            Self::Authority => ("spool/cluster", "authority", ".pem"),
+        }
+    }
+
+    /// The files of this type that are not empty, largest first.
+    pub(super) fn list(self, node: &Path) -> Result<Vec<PathBuf>> {
+        let (directory, prefix, suffix) = self.pattern();
+        let mut found = Vec::new();
+        for entry in fs::read_dir(node.join(directory))? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if name.starts_with(prefix) && name.ends_with(suffix) {
+                found.push((entry.metadata()?.len(), entry.path()));
+            }
+        }
+        found.sort();
+        Ok(found.into_iter().rev().filter(|(size, _)| *size > 0).map(|(_, path)| path).collect())
+    }
+
+    fn choose(self, node: &Path, seed: u64) -> Result<PathBuf> {
+        let files = self.list(node)?.into_iter();
+        let modified = |path: &PathBuf| fs::metadata(path).and_then(|file| file.modified()).ok();
+        let chosen = match self {
+            Self::Table => files.cycle().nth((seed % 64) as usize),
+            Self::Manifest | Self::Accounting | Self::Ledger => files.max_by_key(modified),
+            _ => files.take(1).last(),
+        };
+        chosen.with_context(|| format!("{} does not exist in {}", self.about(), node.display()))
+    }
+}
+
+/// What happens to a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// One bit changes.
+    Flip,
+    /// One page of 4 KiB is zeroed.
+    Zero,
+    /// About half of the file is cut off.
+    Truncate,
+    /// The file is deleted.
+    Delete,
+}
+
+impl Fault {
+    pub(super) const ALL: [Self; 4] = [Self::Flip, Self::Zero, Self::Truncate, Self::Delete];
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Flip => "flip",
+            Self::Zero => "zero",
+            Self::Truncate => "truncate",
+            Self::Delete => "delete",
+        }
+    }
+
+    pub(super) const fn about(self) -> &'static str {
+        match self {
+            Self::Flip => "a flipped bit in",
+            Self::Zero => "a zeroed page in",
+            Self::Truncate => "truncation of",
+            Self::Delete => "deletion of",
+        }
+    }
+
+    /// The bytes that become unreadable in a file of this length. A truncated file has lost its
+    /// footer, so all of it counts.
+    fn extent(self, offset: usize, length: usize) -> Range<usize> {
+        let page = offset - offset % PAGE_BYTES;
+        match self {
+            Self::Flip => offset..offset + 1,
+            Self::Zero => page..length.min(page + PAGE_BYTES),
+            Self::Truncate | Self::Delete => 0..length,
+        }
+    }
+
+    /// The content after the fault; none when the file is gone.
+    fn apply(self, content: &[u8], offset: usize) -> Option<Vec<u8>> {
+        let mut content = content.to_vec();
+        let extent = self.extent(offset, content.len());
+        match self {
+            Self::Flip => content[offset] ^= 0x04,
+            Self::Zero => content[extent].fill(0),
+            Self::Truncate => content.truncate(offset),
+            Self::Delete => return None,
+        }
+        Some(content)
+    }
+}
+
+/// A file that has been damaged.
+pub(super) struct Damaged {
+    pub(super) file: File,
+    /// Its name without the directory.
+    pub(super) name: String,
+    /// The messages whose text is in or next to the damaged bytes.
+    pub(super) messages: BTreeSet<u32>,
+}
+
+impl Damaged {
+    /// Whether a log has the line that names this file as damaged.
+    pub(super) fn is_named_in(&self, log: &str) -> bool {
+        let prefix = format!("damaged {} file ", self.file.kind());
+        log.lines().any(|line| line.contains(&prefix) && line.contains(&self.name))
+    }
+}
+
+/// Damages a file of the stopped node in `node`. In a log or blob file the fault hits the text of a
+/// message that is still queued, so that it cannot be harmless.
+pub(super) fn damage(
+    node: &Path,
+    (file, fault): (File, Fault),
+    queued: &BTreeSet<u32>,
+    seed: u64,
+) -> Result<Damaged> {
+    let path = file.choose(node, seed)?;
+    let content = fs::read(&path)?;
+    let texts = message_offsets(&content);
+    let offset = if matches!(file, File::Log | File::Blob) {
+        let live: Vec<_> = texts.iter().filter(|(_, id)| queued.contains(id)).collect();
+        live.get(live.len() / 2).with_context(|| format!("no mail in {}", path.display()))?.0
+    } else {
+        content.len() / 2
+    };
+    match fault.apply(&content, offset) {
+        None => fs::remove_file(&path)?,
+        Some(changed) => {
+            ensure!(changed != content, "the fault does not change {}", path.display());
+            fs::write(&path, changed)?;
+        }
+    }
+    let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    Ok(Damaged { file, name, messages: touched(&texts, &fault.extent(offset, content.len())) })
+}
+
+/// Where the `Message-ID` of each test message is, with the message's number.
+pub(super) fn message_offsets(content: &[u8]) -> Vec<(usize, u32)> {
+    const FIELD: &[u8] = b"Message-ID: <";
+    let number = |offset: usize| {
+        let digits = content[offset + FIELD.len()..].split(|byte| *byte == b'@').next()?;
+        Some((offset, str::from_utf8(digits).ok()?.parse().ok()?))
+    };
+    memchr::memmem::find_iter(content, FIELD).filter_map(number).collect()
+}
+
+/// The messages that may overlap `extent`. A message lies between the offsets of its neighbours.
+fn touched(texts: &[(usize, u32)], extent: &Range<usize>) -> BTreeSet<u32> {
+    let first = texts.partition_point(|(offset, _)| *offset <= extent.start).saturating_sub(1);
+    let last = texts.partition_point(|(offset, _)| *offset < extent.end);
+    texts.iter().take(last + 1).skip(first).map(|(_, id)| *id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_fault_changes_only_its_bytes() {
+        let content = [0xff; 10_000];
+        let changed = |fault: Fault, offset| {
+            let after = fault.apply(&content, offset).unwrap();
+            (after.len(), after.iter().map(|byte| byte.count_zeros()).sum::<u32>())
+        };
+        assert_eq!(changed(Fault::Flip, 5000), (10_000, 1));
+        assert_eq!(changed(Fault::Zero, 5000), (10_000, 4096 * 8));
+        assert_eq!(changed(Fault::Zero, 9000), (10_000, (10_000 - 8192) * 8));
+        assert_eq!(changed(Fault::Truncate, 5000), (5000, 0));
+        assert_eq!(Fault::Delete.apply(&content, 5000), None);
+    }
+
+    #[test]
+    fn damage_touches_the_messages_around_it() {
+        let content: String = (0..5).map(|id| crate::parcel::text(id, 1000)).collect();
+        let texts = message_offsets(content.as_bytes());
+        assert_eq!(touched(&texts, &(texts[2].0..texts[2].0 + 1)), [2, 3].into());
+        assert_eq!(touched(&texts, &(0..content.len())).len(), 5);
+    }
+}

@@ -1,0 +1,47 @@
+//! One node of three has a damaged file: it must name the file and repair itself from its peers.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use tokio::time::{Instant, sleep};
+
+use super::stage::Stage;
+use super::{Fault, File};
+use crate::laws::Judgement;
+use crate::node::eventually;
+
+/// Longer than the goal, so that a slow repair is measured and not only failed.
+const REPAIR_TIME: Duration = Duration::from_secs(180);
+const POLL: Duration = Duration::from_millis(200);
+
+pub(super) async fn run(stage: &mut Stage, file: File, fault: Fault) -> Result<Judgement> {
+    let cluster = &stage.trial.cluster;
+    cluster.wait_redundant().await?;
+    let node = cluster.wait_leader("p0").await?;
+    if matches!(file, File::Accounting | File::Ledger) {
+        let directory = &cluster.member(node).directory;
+        let has_rows = async || crate::trial::read(directory).ok().filter(|rows| !rows.is_empty());
+        eventually("accounting rows on the node", has_rows).await?;
+    }
+    let damaged = stage.damage(node, file, fault).await?;
+
+    let started = Instant::now();
+    stage.trial.cluster.restart(node).await?;
+    stage.check_named(node, &damaged).await?;
+    while let Err(why) = check_repaired(stage, node).await {
+        ensure!(!stage.trial.cluster.has_ended(node)?, "the damaged node has exited");
+        if started.elapsed() > REPAIR_TIME {
+            return Err(why);
+        }
+        sleep(POLL).await;
+    }
+    stage.wait_redundant(started).await?;
+    stage.deliver_from(node).await.with_context(|| format!("after the repair of {}", damaged.name))
+}
+
+async fn check_repaired(stage: &Stage, node: u8) -> Result<()> {
+    for record in stage.damage_records(node).await? {
+        ensure!(record["repair"] == "repaired", "the damage is not repaired: {record}");
+    }
+    Ok(())
+}

@@ -1,0 +1,154 @@
+//! A single node has a damaged file: it must name the file, and lose nothing silently.
+
+use std::collections::{BTreeSet, HashSet};
+use std::path::Path;
+use std::process::ExitStatus;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use regex::Regex;
+
+use super::files::Damaged;
+use super::stage::Stage;
+use super::{Fault, File};
+use crate::history::{At, History, Recipient, Row};
+use crate::laws::{Judgement, Law, Tolerance, Violation, judge};
+use crate::node::{EarlyExit, eventually, program};
+use crate::{parcel, programs};
+
+const NODE: u8 = 0;
+/// How long rows may take from the queue to the accounting file.
+const ROWS_TIME: Duration = Duration::from_secs(30);
+
+pub(super) async fn run(stage: &mut Stage, file: File, fault: Fault) -> Result<Judgement> {
+    let directory = stage.trial.cluster.member(NODE).directory.clone();
+    let earlier_rows = crate::trial::read(&directory)?;
+    let damaged = stage.damage(NODE, file, fault).await?;
+    let needs_salvage = matches!(file, File::Log | File::Table | File::Manifest | File::Current);
+    let mut reported_loss = false;
+    if let Some(status) = start(stage, &damaged, needs_salvage).await? {
+        // The store does not open without all of its blob files.
+        let lacks_blob = file == File::Blob && matches!(fault, Fault::Truncate | Fault::Delete);
+        ensure!(needs_salvage || lacks_blob, "the node exited: {}", stderr(&directory));
+        check_refusal(stage, &damaged, status)?;
+        reported_loss = salvage(&directory).await? && needs_salvage;
+        // Results may be lost too, so any earlier delivery may be repeated.
+        stage.trial.note("salvage", None, At::ZERO);
+        stage.trial.cluster.restart(NODE).await.context("after the salvage")?;
+    } else {
+        stage.check_named(NODE, &damaged).await?;
+    }
+    let history = deliver(stage, &earlier_rows, needs_salvage || file == File::Accounting).await?;
+    let bounces = needless_bounces(&history, &damaged, reported_loss);
+    let mut judgement = judge_survivors(history, reported_loss);
+    judgement.violations.extend(bounces);
+    Ok(judgement)
+}
+
+/// Starts the node and waits until it finds the damage. Returns its status if it exits.
+async fn start(
+    stage: &mut Stage,
+    damaged: &Damaged,
+    must_exit: bool,
+) -> Result<Option<ExitStatus>> {
+    let cluster = &mut stage.trial.cluster;
+    if let Err(error) = cluster.restart(NODE).await {
+        return Ok(Some(error.downcast::<EarlyExit>()?.status));
+    }
+    if !must_exit {
+        return Ok(None);
+    }
+    let ended = cluster.wait_ended(NODE).await;
+    ended.map(Some).with_context(|| format!("{} is damaged", damaged.name))
+}
+
+fn stderr(directory: &Path) -> String {
+    std::fs::read_to_string(directory.join("stderr")).unwrap_or_default()
+}
+
+fn check_refusal(stage: &Stage, damaged: &Damaged, status: ExitStatus) -> Result<()> {
+    let said = stderr(&stage.trial.cluster.member(NODE).directory);
+    ensure!(status.code() == Some(1), "the node ended with {status}: {said}");
+    for expected in [&damaged.name, "--salvage"] {
+        ensure!(said.contains(expected), "the node does not name {expected}: {said}");
+    }
+    Ok(())
+}
+
+/// Runs `mtad --salvage`. Returns whether its report says that something is lost.
+async fn salvage(directory: &Path) -> Result<bool> {
+    let (mtad, cwd) = (program("mtad").display().to_string(), directory.display().to_string());
+    let words = ["--chdir", &cwd, &mtad, "--config", "config", "--salvage"];
+    let report = programs::run("env", &words).await?;
+    std::fs::write(directory.join("salvage-report"), &report)?;
+    let mut spool = std::fs::read_dir(directory.join("spool"))?.flatten();
+    let has_copy = spool.any(|e| e.file_name().to_string_lossy().starts_with("store.damaged-"));
+    ensure!(has_copy, "the salvage kept no copy of the store: {report}");
+    Ok(report.contains("lost"))
+}
+
+/// Delivers the queue. With `is_lossy`, the accounting files may be damaged or written again, so
+/// the history has every recipient's row once, from wherever it can be read.
+async fn deliver(stage: &mut Stage, earlier_rows: &[Row], is_lossy: bool) -> Result<History> {
+    // This fails when the pause itself has been lost, which does no harm.
+    let resumed = stage.resume().await;
+    let cluster = &stage.trial.cluster;
+    let is_empty = async || (cluster.queued().await.ok()? == 0).then_some(());
+    eventually("an empty queue", is_empty).await.with_context(|| format!("resume: {resumed:?}"))?;
+    cluster.wait_audited().await?;
+    if !is_lossy {
+        stage.trial.settle(&stage.sent, ROWS_TIME).await;
+        return stage.trial.history(stage.sent.clone()).await;
+    }
+    let directory = cluster.member(NODE).directory.clone();
+    let delivered = stage.trial.ledger.answered(At::MAX);
+    eventually("a row for every delivery", async || {
+        let rows = readable_rows(&directory, earlier_rows).ok()?;
+        delivered.is_subset(&rows.iter().map(|row| row.recipient).collect()).then_some(())
+    })
+    .await?;
+    // Bounce rows may still be on their way; a clean stop writes them.
+    stage.trial.cluster.terminate(NODE).await?;
+    let rows = readable_rows(&directory, earlier_rows)?;
+    Ok(History { rows, ..stage.trial.traffic(stage.sent.clone()) })
+}
+
+/// The first row of each recipient, from `earlier` or from undamaged lines of the accounting files.
+fn readable_rows(directory: &Path, earlier: &[Row]) -> Result<Vec<Row>> {
+    let pattern = Regex::new(r"(?m)^([db]),[^\n\x00]*?,(m\d+\.\d+@)")?;
+    let mut rows = earlier.to_vec();
+    for path in crate::rows::files(directory, "acct")? {
+        let text = String::from_utf8_lossy(&std::fs::read(path)?).into_owned();
+        rows.extend(pattern.captures_iter(&text).filter_map(|row| {
+            Some(Row { recipient: parcel::recognise(&row[2])?.1, delivered: &row[1] == "d" })
+        }));
+    }
+    let mut seen = HashSet::new();
+    rows.retain(|row| seen.insert(row.recipient));
+    Ok(rows)
+}
+
+/// Only a message whose body was damaged may bounce, unless the salvage reported a loss.
+fn needless_bounces(
+    history: &History,
+    damaged: &Damaged,
+    reported_loss: bool,
+) -> Option<Violation> {
+    let is_sound = |to: &Recipient| !reported_loss && !damaged.messages.contains(&to.id);
+    let bounced = history.rows.iter().filter(|row| !row.delivered).map(|row| row.recipient);
+    let needless: Vec<_> = bounced.filter(is_sound).collect();
+    Violation::about(Law::NothingLost, "bounced although their body was not damaged", &needless)
+}
+
+/// Checks the laws. After a reported loss, messages without a trace are counted and left out.
+fn judge_survivors(mut history: History, reported_loss: bool) -> Judgement {
+    let accepted = history.sent.len();
+    if reported_loss {
+        let survivors: BTreeSet<u32> = history.rows.iter().map(|row| row.recipient.id).collect();
+        history.sent.retain(|sent| survivors.contains(&sent.id));
+    }
+    let mut judgement = judge(&history, Tolerance::default());
+    judgement.figures.lost_and_reported = accepted - history.sent.len();
+    judgement.figures.accepted = accepted;
+    judgement
+}

@@ -1,0 +1,289 @@
+//! A node is stopped or killed while a snapshot is sent or installed.
+//!
+//! The receiver misses mail while it is down, and the others purge their logs. A proxy stalls the
+//! snapshot at a known byte, and slow syncs stretch its installation, so the signal hits its phase.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::files::{self, File};
+use super::stage::{QUEUED_DOMAIN, Stage};
+use crate::client::Client;
+use crate::cluster::Cluster;
+use crate::history::{Answer, Attempt, Recipient, Sent};
+use crate::laws::Judgement;
+use crate::node::eventually;
+use crate::parcel::{self, Kind};
+use crate::proxy::Way;
+use crate::shim::Control;
+
+/// The mail in the snapshot. Log entries must be many, since a purge keeps the last 16.
+const MESSAGES: u32 = 120;
+const MESSAGE_BYTES: usize = 200_000;
+/// Enough for the head of a snapshot, and less than its first chunk of data.
+const HEAD_BYTES: u64 = 256 << 10;
+/// Messages that a former leader has in its log, and nobody else.
+const UNCOMMITTED: std::ops::Range<u32> = MESSAGES..MESSAGES + 5;
+const UNCOMMITTED_BYTES: usize = 600_000;
+/// What each sync takes while the snapshot is installed.
+const SLOW_SYNC: Duration = Duration::from_millis(400);
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Makes a node treat its disk as full, so that it purges all of its log that it can.
+const DISK_FULL: &str = "spool-min-free-space 4000000000\n";
+
+const ARRIVES: &str = "p0: a snapshot arrives";
+const RECEIVED: &str = "p0: a snapshot is received; installing it";
+const INSTALLED: &str = "p0: a snapshot is installed";
+
+/// The node that gets the signal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// The leader that sends the snapshot.
+    Sender,
+    /// The follower that receives it.
+    Receiver,
+    /// A receiver that led the group before, and has entries that were never committed.
+    FormerLeader,
+}
+
+/// How far the snapshot has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// Its head has arrived, and no data.
+    Start,
+    /// Half of its data has arrived.
+    Transfer,
+    /// All of it has arrived, and the receiver installs it.
+    Install,
+    /// The receiver has just installed it.
+    Done,
+}
+
+/// How the node ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Signal {
+    /// SIGTERM.
+    Stop,
+    /// SIGKILL.
+    Kill,
+}
+
+/// Which node ends, when and how.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Interruption(pub Role, pub Phase, pub Signal);
+
+impl Interruption {
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        let phases = [Phase::Start, Phase::Transfer, Phase::Install, Phase::Done];
+        let roles = [Role::Sender, Role::Receiver, Role::FormerLeader].into_iter();
+        let moments = roles.flat_map(move |role| phases.map(|phase| (role, phase)));
+        moments.flat_map(|(role, phase)| [Signal::Stop, Signal::Kill].map(|s| Self(role, phase, s)))
+    }
+
+    /// Role, phase and signal, each as a part of a name and as words.
+    const fn words(self) -> [(&'static str, &'static str); 3] {
+        let role = match self.0 {
+            Role::Sender => ("sender", "the sender"),
+            Role::Receiver => ("receiver", "the receiver"),
+            Role::FormerLeader => ("former-leader", "a receiver with uncommitted entries"),
+        };
+        let phase = match self.1 {
+            Phase::Start => ("start", "at the start of a snapshot"),
+            Phase::Transfer => ("transfer", "halfway through a snapshot"),
+            Phase::Install => ("install", "while a snapshot is installed"),
+            Phase::Done => ("done", "right after a snapshot is installed"),
+        };
+        let signal = match self.2 {
+            Signal::Stop => ("stop", "SIGTERM"),
+            Signal::Kill => ("kill", "kill -9"),
+        };
+        [role, phase, signal]
+    }
+
+    pub(super) fn name(self) -> String {
+        self.words().map(|(name, _)| name).join("-")
+    }
+
+    pub(super) fn about(self) -> String {
+        let [role, phase, signal] = self.words().map(|(_, words)| words);
+        format!("{signal} of {role} {phase}")
+    }
+}
+
+pub(super) async fn run(stage: &mut Stage, interruption: Interruption) -> Result<Judgement> {
+    let Interruption(role, phase, signal) = interruption;
+    let receiver = leave_behind(stage, role).await?;
+    let others = [(receiver + 1) % 3, (receiver + 2) % 3];
+    stage.fill(MESSAGES, MESSAGE_BYTES, 2).await?;
+    purge_logs(&mut stage.trial.cluster, others).await?;
+
+    let cluster = &mut stage.trial.cluster;
+    let transfer = Transfer::begin(cluster, receiver, phase).await?;
+    let node = if role == Role::Sender { transfer.sender(cluster).await? } else { receiver };
+    transfer.advance(cluster, phase).await?;
+    let installed_before = transfer.has_logged(cluster, INSTALLED);
+    match signal {
+        Signal::Stop => cluster.signal_stop(node)?,
+        Signal::Kill => drop(cluster.kill(node).await?),
+    }
+    ensure!(installed_before == (phase == Phase::Done), "the signal missed the phase {phase:?}");
+    Control::of(&cluster.member(receiver).directory)?.slow(Duration::ZERO)?;
+    if signal == Signal::Stop {
+        let status = cluster.wait_ended(node).await?;
+        ensure!(status.success(), "after SIGTERM the node ended with {status}");
+    }
+    cluster.set_way(Way::default())?;
+
+    let started = Instant::now();
+    cluster.restart(node).await?;
+    stage.wait_redundant(started).await?;
+    for node in 0..3 {
+        let log = stage.trial.cluster.log(node);
+        let report = log.lines().find(|line| line.contains(" damaged "));
+        ensure!(report.is_none(), "the interruption damaged node {node}: {report:?}");
+    }
+    stage.deliver_from(receiver).await
+}
+
+/// Kills the node that is to get the snapshot, and returns it.
+async fn leave_behind(stage: &mut Stage, role: Role) -> Result<u8> {
+    let cluster = &mut stage.trial.cluster;
+    let leader = cluster.wait_leader("p0").await?;
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    if role != Role::FormerLeader {
+        cluster.kill(followers[0]).await?;
+        return Ok(followers[0]);
+    }
+    let mut clients = Vec::new();
+    for id in UNCOMMITTED {
+        clients.push(send_all_but_the_dot(cluster, leader, id).await?);
+    }
+    // The proxies hold back what the leader replicates; the kills drop it.
+    cluster.set_way(Way { stalled: true, ..Way::default() })?;
+    for client in &mut clients {
+        client.send(".").await?;
+        // Messages that arrive together would share one entry.
+        sleep(Duration::from_millis(40)).await;
+    }
+    // The next leader's first entry has no body, so one uncommitted entry would not be enough.
+    let directory = &cluster.member(leader).directory;
+    eventually("uncommitted entries in the leader's log", async || {
+        let log = std::fs::read(File::Log.list(directory).ok()?.first()?).ok()?;
+        (files::message_offsets(&log).len() >= 2).then_some(())
+    })
+    .await?;
+    for node in [leader, followers[0], followers[1]] {
+        cluster.kill(node).await?;
+    }
+    cluster.set_way(Way::default())?;
+    cluster.restart_all(&followers).await?;
+    let attempt =
+        Attempt { node: leader, dot: None, ended: stage.trial.now(), answer: Answer::Unknown };
+    let in_doubt = |id| Sent { id, recipients: 1, refused: Vec::new(), attempts: vec![attempt] };
+    stage.sent.extend(UNCOMMITTED.map(in_doubt));
+    Ok(leader)
+}
+
+async fn send_all_but_the_dot(cluster: &Cluster, node: u8, id: u32) -> Result<Client> {
+    let mut client = Client::connect(cluster.member(node).smtp).await?;
+    client.ehlo().await?;
+    let to = parcel::address(Recipient { id, n: 0 }, Kind::Mail, QUEUED_DOMAIN);
+    for (command, code) in [("MAIL FROM:<>", 250), (&format!("RCPT TO:<{to}>"), 250), ("DATA", 354)]
+    {
+        client.send(command).await?;
+        client.expect(code).await?;
+    }
+    client.raw(parcel::text(id, UNCOMMITTED_BYTES).replace("\r\n.", "\r\n..").as_bytes()).await?;
+    Ok(client)
+}
+
+/// Makes two nodes purge their logs, as they would after 2 GiB of mail.
+async fn purge_logs(cluster: &mut Cluster, nodes: [u8; 2]) -> Result<()> {
+    restart_with(cluster, nodes, |config| format!("{config}{DISK_FULL}")).await?;
+    for node in nodes {
+        // A node with a full disk compacts its bodies after each purge. Only RocksDB logs that.
+        let path = cluster.member(node).directory.join("spool/store/LOG");
+        let log = || std::fs::read_to_string(&path).unwrap_or_default();
+        let compacted = async || log().contains("Manual compaction").then_some(());
+        eventually("a purge of the log", compacted).await?;
+    }
+    cluster.wait_leader("p0").await?;
+    restart_with(cluster, nodes, |config| config.replace(DISK_FULL, "")).await?;
+    cluster.wait_leader("p0").await.map(drop)
+}
+
+async fn restart_with(
+    cluster: &mut Cluster,
+    nodes: [u8; 2],
+    edit: fn(&str) -> String,
+) -> Result<()> {
+    for node in nodes {
+        cluster.kill(node).await?;
+        let path = cluster.member(node).directory.join("config");
+        std::fs::write(&path, edit(&std::fs::read_to_string(&path)?))?;
+    }
+    cluster.restart_all(&nodes).await
+}
+
+/// A snapshot of `p0` on its way to a node.
+struct Transfer {
+    receiver: u8,
+    /// The length of each node's log before the receiver started.
+    log_starts: [usize; 3],
+}
+
+impl Transfer {
+    /// Starts the receiver, and waits until its proxy has stalled the snapshot.
+    async fn begin(cluster: &mut Cluster, receiver: u8, phase: Phase) -> Result<Self> {
+        let half = u64::from(MESSAGES) * MESSAGE_BYTES as u64 / 2;
+        let stalled_after_bytes = Some(if phase == Phase::Start { HEAD_BYTES } else { half });
+        cluster.proxy(receiver)?.set(Way { stalled_after_bytes, ..Way::default() });
+        let transfer = Self { receiver, log_starts: [0, 1, 2].map(|n| cluster.log(n).len()) };
+        cluster.restart(receiver).await?;
+        transfer.wait_logged(cluster, ARRIVES).await?;
+        let proxy = cluster.proxy(receiver)?;
+        eventually("the snapshot to stall", async || proxy.has_stalled().then_some(())).await?;
+        Ok(transfer)
+    }
+
+    /// The leader of `p0`, which must have logged that it sends the snapshot.
+    async fn sender(&self, cluster: &Cluster) -> Result<u8> {
+        let leader = cluster.wait_leader("p0").await?;
+        let line = format!("p0: sending a snapshot to {}", cluster.member(self.receiver).id);
+        ensure!(self.log(cluster, leader).contains(&line), "the leader has not logged `{line}`");
+        Ok(leader)
+    }
+
+    /// Lets a stalled snapshot go on until `phase`.
+    async fn advance(&self, cluster: &Cluster, phase: Phase) -> Result<()> {
+        let line = match phase {
+            Phase::Start | Phase::Transfer => return Ok(()),
+            Phase::Install => {
+                Control::of(&cluster.member(self.receiver).directory)?.slow(SLOW_SYNC)?;
+                RECEIVED
+            }
+            Phase::Done => INSTALLED,
+        };
+        cluster.set_way(Way::default())?;
+        self.wait_logged(cluster, line).await
+    }
+
+    fn log(&self, cluster: &Cluster, node: u8) -> String {
+        cluster.log(node).get(self.log_starts[usize::from(node)]..).unwrap_or_default().to_owned()
+    }
+
+    fn has_logged(&self, cluster: &Cluster, line: &str) -> bool {
+        self.log(cluster, self.receiver).contains(line)
+    }
+
+    async fn wait_logged(&self, cluster: &Cluster, line: &str) -> Result<()> {
+        let logged = async {
+            while !self.has_logged(cluster, line) {
+                sleep(Duration::from_millis(2)).await;
+            }
+        };
+        timeout(PATIENCE, logged).await.with_context(|| format!("waited for `{line}`"))
+    }
+}

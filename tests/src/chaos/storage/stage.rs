@@ -1,0 +1,192 @@
+//! What all cells share: nodes with a paused queue, and the checks after a repair.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::files::{self, Damaged};
+use super::{Cell, Fault, File};
+use crate::history::{Sent, Transaction};
+use crate::laws::{Judgement, Tolerance, judge};
+use crate::load::Load;
+use crate::node::eventually;
+use crate::place::Place;
+use crate::shim::Shim;
+use crate::trial::{Setting, Target, Trial};
+
+/// Mail to this domain waits until the fault is over.
+pub(super) const QUEUED_DOMAIN: &str = "queued.example";
+/// Mail to this domain is delivered at once, and fills the accounting file.
+const DELIVERED_DOMAIN: &str = "delivered.example";
+const QUEUES: &str = "queued.example/*";
+/// Bodies below 1 KiB are stored in tables, the others in blob files.
+const SIZES: [usize; 3] = [200, 2_000, 20_000];
+/// The time for delivering a queue, and what each message adds to it.
+const DELIVERY_TIME: Duration = Duration::from_secs(60);
+const TIME_PER_MESSAGE: Duration = Duration::from_millis(10);
+
+/// The nodes of a cell, and the mail that they were given.
+pub(super) struct Stage {
+    pub(super) trial: Trial,
+    pub(super) sent: Vec<Sent>,
+    /// See [`crate::chaos::Outcome::recovery`].
+    pub(super) recovery: Option<Duration>,
+    /// The numbers of the messages that wait.
+    queued: BTreeSet<u32>,
+    seed: u64,
+}
+
+impl Stage {
+    /// Starts the nodes that a cell needs, and pauses the queue.
+    pub(super) async fn start(cell: Cell, directory: &Path, seed: u64) -> Result<Self> {
+        let target = |domain: &str| Target { domain: domain.to_owned(), ..Target::default() };
+        let targets = vec![target(QUEUED_DOMAIN), target(DELIVERED_DOMAIN)];
+        let mut setting = Setting::new(3, Place::loopback(), directory.to_owned(), targets);
+        let own = match cell {
+            Cell::Single(..) => {
+                setting.nodes = 1;
+                format!("queue-partitions 2\ncluster-listener {}\n", setting.place.free_port(0)?)
+            }
+            Cell::Replicated(..) => "queue-partitions 2\n".to_owned(),
+            Cell::Snapshot(_) => {
+                (setting.proxies, setting.shim) = (true, Some(Shim::build(directory)?));
+                "queue-partitions 1\n".to_owned()
+            }
+            Cell::Backlog => String::new(),
+        };
+        setting.more = format!("health-listener 127.0.0.1:0\n{own}");
+        let trial = Trial::start(setting).await?;
+        if matches!(cell, Cell::Single(..)) {
+            // A node has identity files only after it has founded a cluster.
+            trial.cluster.ask(&["cluster", "init"]).await?;
+        }
+        trial.cluster.ask(&["pause", "queue", QUEUES]).await?;
+        // A node that has not applied the pause yet would still deliver.
+        if !matches!(cell, Cell::Single(..)) {
+            trial.cluster.wait_redundant().await?;
+        }
+        Ok(Self { trial, sent: Vec::new(), recovery: None, queued: BTreeSet::new(), seed })
+    }
+
+    /// Submits messages, all of which stay queued.
+    pub(super) async fn fill(
+        &mut self,
+        count: u32,
+        bytes: usize,
+        connections: usize,
+    ) -> Result<()> {
+        let (domains, sizes) = (vec![QUEUED_DOMAIN.to_owned()], vec![bytes]);
+        self.submit(Load { domains, sizes, connections, ..self.trial.load(count) }).await?;
+        self.queued = (0..count).collect();
+        Ok(())
+    }
+
+    /// Submits messages of several sizes. The even ones stay queued; the odd ones are delivered.
+    pub(super) async fn fill_half_delivered(&mut self, count: u32) -> Result<()> {
+        self.submit(Load { sizes: SIZES.to_vec(), connections: 6, ..self.trial.load(count) })
+            .await?;
+        self.queued = (0..count).step_by(2).collect();
+        let delivered = self.sent.iter().filter(|sent| !self.queued.contains(&sent.id));
+        let delivered: Vec<_> = delivered.cloned().collect();
+        let missing = self.trial.settle(&delivered, DELIVERY_TIME).await;
+        ensure!(missing.is_empty(), "before the fault, {} rows are missing", missing.len());
+        Ok(())
+    }
+
+    async fn submit(&mut self, mut load: Load) -> Result<()> {
+        let running = self.trial.cluster.all_running().into_iter();
+        load.nodes = running.map(|node| self.trial.cluster.member(node).smtp).collect();
+        let sent = self.trial.send(Load { retries: 300, seed: self.seed, ..load }).finish().await;
+        let refused = sent.iter().filter(|sent| !sent.is_accepted()).count();
+        ensure!(refused == 0, "before the fault, {refused} messages were not accepted");
+        self.sent.extend(sent);
+        Ok(())
+    }
+
+    /// Ends a node and damages one of its files. Only a killed node has mail in its log, and only a
+    /// stopped one is sure to have it in tables and blob files.
+    pub(super) async fn damage(&mut self, node: u8, file: File, fault: Fault) -> Result<Damaged> {
+        if file == File::Log {
+            self.trial.kill(node).await?;
+        } else {
+            self.trial.cluster.terminate(node).await?;
+        }
+        let directory = &self.trial.cluster.member(node).directory;
+        files::damage(directory, (file, fault), &self.queued, self.seed)
+    }
+
+    /// The records of damaged files in a node's `status`.
+    pub(super) async fn damage_records(&self, node: u8) -> Result<Vec<Value>> {
+        let status = self.trial.cluster.json(node, &["--local", "status"]).await?;
+        let records = status["damage"].as_array();
+        records.cloned().with_context(|| format!("the status has no `damage`: {status}"))
+    }
+
+    /// Checks that a running node names the damaged file in its log, `status` and metrics.
+    pub(super) async fn check_named(&self, node: u8, damaged: &Damaged) -> Result<()> {
+        let (cluster, name) = (&self.trial.cluster, &damaged.name);
+        let logged = async || damaged.is_named_in(&cluster.log(node)).then_some(());
+        eventually(&format!("the log to name {name}"), logged).await?;
+        let is_it = |record: &Value| {
+            let path = record["path"].as_str().unwrap_or_default();
+            path.ends_with(name) && record["kind"] == damaged.file.kind()
+        };
+        let shown = async || self.damage_records(node).await.ok()?.into_iter().find(is_it);
+        eventually(&format!("the status to name {name}"), shown).await?;
+        eventually(&format!("a metric to name {name}"), async || {
+            let metrics = cluster.node(node).ok()?.ask_health("/metrics").await.ok()?;
+            let mut damaged = metrics.lines().filter(|l| l.starts_with("convoy_damaged_files{"));
+            damaged.any(|line| line.contains(name)).then_some(())
+        })
+        .await
+    }
+
+    /// Lets the queued mail go.
+    pub(super) async fn resume(&self) -> Result<()> {
+        self.trial.cluster.ask(&["resume", "queue", QUEUES]).await.map(drop)
+    }
+
+    /// Waits for full redundancy, and records how long it took since `started`.
+    pub(super) async fn wait_redundant(&mut self, started: Instant) -> Result<()> {
+        self.trial.cluster.wait_redundant().await?;
+        self.recovery = Some(started.elapsed());
+        Ok(())
+    }
+
+    /// Proves that the replicas of `repaired` are good: another node is killed, so that nothing
+    /// commits without `repaired`, which then leads every partition and delivers the queue.
+    pub(super) async fn deliver_from(&mut self, repaired: u8) -> Result<Judgement> {
+        let reports = |log: String| log.lines().filter(|line| line.contains(" damaged ")).count();
+        let reports_before = reports(self.trial.cluster.log(repaired));
+        let other = (repaired + 1) % 3;
+        self.trial.kill(other).await?;
+        let cluster = &self.trial.cluster;
+        cluster.wait_leader("meta").await?;
+        for group in cluster.status().await?.groups.iter().filter(|g| g.name.starts_with('p')) {
+            cluster.transfer(&group.name, repaired).await?;
+        }
+        let resumed_at = self.trial.now();
+        self.resume().await?;
+        let patience = DELIVERY_TIME + TIME_PER_MESSAGE * u32::try_from(self.sent.len())?;
+        let missing = self.trial.settle(&self.sent, patience).await;
+        ensure!(missing.is_empty(), "{} recipients were not delivered", missing.len());
+        let by_repaired = |transaction: &Transaction| transaction.node == Some(repaired);
+        let first = self.trial.ledger.first_taken(resumed_at, by_repaired);
+        ensure!(first.is_some(), "the repaired node delivered nothing");
+        let reports_after = reports(cluster.log(repaired));
+        ensure!(reports_after == reports_before, "the repaired node found more damage");
+        cluster.wait_audited().await?;
+
+        // The accounting files of all three nodes are compared.
+        self.trial.cluster.restart(other).await?;
+        self.trial.cluster.wait_redundant().await?;
+        let judgement = judge(&self.trial.history(self.sent.clone()).await?, Tolerance::default());
+        let bounced = judgement.figures.bounced;
+        ensure!(bounced == 0, "{bounced} recipients bounced although good replicas exist");
+        Ok(judgement)
+    }
+}

@@ -1,0 +1,135 @@
+//! Waiting for a cluster: health, full redundancy, leadership and the audit.
+
+use super::*;
+use crate::node::eventually;
+
+/// A replica that lags by so many entries at most is up to date.
+const LAG: u64 = 100;
+
+impl Cluster {
+    /// Why the cluster is not healthy; none when it is: all members that run are reached and have the
+    /// newest configuration, every group is led and has its replicas, and no replica lags.
+    pub async fn ailment(&self) -> Option<String> {
+        if !self.plan.clustered {
+            return None;
+        }
+        let status = match self.status().await {
+            Ok(status) => status,
+            Err(error) => return Some(format!("{error:#}")),
+        };
+        let running: Vec<&str> =
+            self.all_running().iter().map(|n| self.member(*n).id.as_str()).collect();
+        for id in &running {
+            match status.members.iter().find(|member| member.id == **id) {
+                None => return Some(format!("{id} is no member")),
+                Some(member) if !member.reachable => return Some(format!("{id} is not reached")),
+                Some(_) => {}
+            }
+        }
+        let runs = |member: &&MemberStatus| running.contains(&member.id.as_str());
+        let mut versions = status.members.iter().filter(runs).map(|m| (m.configuration, &m.id));
+        let newest = versions.clone().max().map_or(0, |(version, _)| version);
+        if let Some((version, id)) = versions.find(|(version, _)| *version != newest) {
+            return Some(format!("{id} runs with configuration {version}, not {newest}"));
+        }
+        let wanted = running.len().min(3);
+        status.groups.iter().find_map(|group| ailing(group, &running, wanted))
+    }
+
+    /// Waits until the cluster is healthy.
+    ///
+    /// # Errors
+    ///
+    /// When it is not within two minutes; the error says what is wrong.
+    pub async fn wait_healthy(&self) -> Result<()> {
+        let end = Instant::now() + PATIENCE;
+        loop {
+            match self.ailment().await {
+                None => return Ok(()),
+                Some(why) if Instant::now() > end => bail!("the cluster is not healthy: {why}"),
+                Some(_) => sleep(PAUSE).await,
+            }
+        }
+    }
+
+    /// Waits until the cluster is healthy, every voter has applied all that its leader has, and
+    /// `cluster status` says that any node can be lost.
+    ///
+    /// # Errors
+    ///
+    /// When that takes more than two minutes; the error says what is missing.
+    pub async fn wait_redundant(&self) -> Result<()> {
+        let end = Instant::now() + PATIENCE;
+        loop {
+            match self.check_redundant().await {
+                Ok(()) => return Ok(()),
+                Err(why) if Instant::now() > end => return Err(why.context("no full redundancy")),
+                Err(_) => sleep(PAUSE).await,
+            }
+        }
+    }
+
+    async fn check_redundant(&self) -> Result<()> {
+        if let Some(why) = self.ailment().await {
+            bail!(why);
+        }
+        let status = self.status().await?;
+        let behind = status.groups.iter().filter(|group| !group.is_caught_up);
+        let behind: Vec<_> = behind.map(|group| &group.name).collect();
+        ensure!(behind.is_empty(), "a voter is behind in {behind:?}");
+        ensure!(status.can_lose_any > 0, "the status does not say that any node can be lost");
+        Ok(())
+    }
+
+    /// Transfers the leadership of a group to a node, and waits until that node leads.
+    ///
+    /// # Errors
+    ///
+    /// When it does not lead within a minute.
+    pub async fn transfer(&self, group: &str, to: u8) -> Result<()> {
+        let id = &self.member(to).id;
+        eventually(&format!("{id} to lead {group}"), async || {
+            // A transfer is refused during an election, and while the node catches up.
+            let _ = self.ask(&["cluster", "transfer", group, id]).await;
+            (self.leader(group).await.ok()? == to).then_some(())
+        })
+        .await
+    }
+
+    /// Waits until a group has a leader that runs, and returns it.
+    ///
+    /// # Errors
+    ///
+    /// When it has none within a minute.
+    pub async fn wait_leader(&self, group: &str) -> Result<u8> {
+        let runs = |node: &u8| self.all_running().contains(node);
+        let leader = async || self.leader(group).await.ok().filter(runs);
+        eventually(&format!("a leader of {group}"), leader).await
+    }
+
+    /// Waits until `mtactl audit` adds up.
+    ///
+    /// # Errors
+    ///
+    /// When it does not within a minute; the error holds its last output.
+    pub async fn wait_audited(&self) -> Result<()> {
+        let adds_up = async || self.ask(&["audit"]).await.ok();
+        if eventually("the audit", adds_up).await.is_err() {
+            self.ask(&["audit"]).await.context("the audit does not add up")?;
+        }
+        Ok(())
+    }
+}
+
+fn ailing(group: &GroupStatus, running: &[&str], wanted: usize) -> Option<String> {
+    let GroupStatus { name, leader, voters, lag, .. } = group;
+    let Some(leader) = leader else { return Some(format!("nobody leads {name}")) };
+    if !running.contains(&leader.as_str()) {
+        return Some(format!("{leader}, which does not run, leads {name}"));
+    }
+    let present = voters.iter().filter(|voter| running.contains(&voter.as_str())).count();
+    if present < wanted {
+        return Some(format!("{name} has {present} voters that run, not {wanted}"));
+    }
+    (*lag > LAG).then(|| format!("a replica of {name} lags by {lag}"))
+}

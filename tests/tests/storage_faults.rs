@@ -1,0 +1,47 @@
+//! A short selection of the storage matrix of `make chaos`.
+
+use anyhow::{Result, anyhow, ensure};
+use convoy_tests::chaos::storage::{Cell, Fault, File, Interruption, Phase, Role, Signal};
+
+async fn check(cell: Cell) -> Result<()> {
+    let judgement = cell.run(0).await.judgement.map_err(|why| anyhow!("{}: {why}", cell.name()))?;
+    let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();
+    ensure!(broken.is_empty(), "{}\n{:?}", broken.join("\n"), judgement.figures);
+    ensure!(judgement.figures.delivered > 100, "hardly any mail: {:?}", judgement.figures);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_with_a_flipped_bit_in_its_log_is_salvaged() -> Result<()> {
+    check(Cell::Single(File::Log, Fault::Flip)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_bounces_a_damaged_body_and_delivers_the_rest() -> Result<()> {
+    check(Cell::Single(File::Blob, Fault::Flip)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_restores_a_deleted_identity() -> Result<()> {
+    check(Cell::Single(File::Identity, Fault::Delete)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_with_a_truncated_log_is_refilled() -> Result<()> {
+    check(Cell::Replicated(File::Log, Fault::Truncate)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_with_a_zeroed_page_in_a_table_is_refilled() -> Result<()> {
+    check(Cell::Replicated(File::Table, Fault::Zero)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_fetches_a_damaged_body() -> Result<()> {
+    check(Cell::Replicated(File::Blob, Fault::Flip)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_former_leader_is_stopped_halfway_through_a_snapshot() -> Result<()> {
+    check(Cell::Snapshot(Interruption(Role::FormerLeader, Phase::Transfer, Signal::Stop))).await
+}
