@@ -30,7 +30,7 @@ export DEBIAN_FRONTEND := noninteractive
 
 .PHONY: help
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: demo
 demo: build ## send mail through a node under every STARTTLS situation and show the CSV rows
@@ -45,6 +45,35 @@ cluster: build ## start three nodes, kill one amid mail, and show that nothing i
 chaos: optimised ## break clusters in every way and check their promises; writes chaos-report.json
 	@$(call install,$(CHAOS_PACKAGES))
 	$(OPTIMISED)/chaos $(ARGS)
+
+# The last release, which must upgrade to this tree. RELEASED=DIR names a directory that already has
+# its mtad and mtactl.
+RELEASED_COMMIT := ad9c135
+RELEASED_BUILD := $(CACHE)/released/$(RELEASED_COMMIT)
+RELEASED ?= $(RELEASED_BUILD)/bin
+RELEASED_TEST = CONVOY_RELEASED=$(abspath $(RELEASED)) cargo test --workspace --test released -- \
+  --ignored --nocapture
+
+.PHONY: upgrade-test
+upgrade-test: build $(RELEASED)/mtad ## upgrade three nodes of the last release to this tree under load
+	$(RELEASED_TEST) --exact a_released_cluster_is_upgraded_under_load
+
+.PHONY: released-spool
+released-spool: setup-build $(RELEASED)/mtad ## rewrite the test spool of the last release
+	$(RELEASED_TEST) --exact write_the_released_spool
+
+# The build directory is shared, so compiled dependencies are reused. Cargo hashes the workspace
+# wrapper into the names of our own crates, which keeps the two versions of them apart, and it puts
+# the binaries into a target directory of their own.
+$(RELEASED_BUILD)/bin/mtad: | setup-build
+	rm -rf $(RELEASED_BUILD) && mkdir -p $(RELEASED_BUILD)/source
+	git archive $(RELEASED_COMMIT) | tar --extract --directory $(RELEASED_BUILD)/source
+	printf '#!/bin/sh\nexec "$$@"\n' > $(RELEASED_BUILD)/wrapper && chmod +x $(RELEASED_BUILD)/wrapper
+	cd $(RELEASED_BUILD)/source && CARGO_BUILD_BUILD_DIR=$(abspath $(CARGO_TARGET_DIR)) \
+	  CARGO_TARGET_DIR=$(RELEASED_BUILD)/target RUSTC_WORKSPACE_WRAPPER=$(RELEASED_BUILD)/wrapper \
+	  CARGO_INCREMENTAL=0 cargo build --locked --workspace --bin mtad --bin mtactl
+	install -D -t $(@D) $(addprefix $(RELEASED_BUILD)/target/debug/,mtactl mtad)
+	rm -rf $(addprefix $(RELEASED_BUILD)/,source target)
 
 # Our crates are built as they are shipped, in the same directory: what they depend on is the same
 # for every build and is not compiled again. Options go into ARGS: make bench ARGS='--only flow'
@@ -144,6 +173,14 @@ run/smtp-cert.pem:
 	cat run/smtp-cert.tmp run/smtp-key.tmp > $@.tmp && chmod 600 $@.tmp
 	rm run/smtp-cert.tmp run/smtp-key.tmp && mv $@.tmp $@
 
+# A test fails when the machine lacks what it needs. `make test` leaves these out instead, and
+# nextest lists them as skipped.
+NEED_NAMESPACES := binary(egress) | binary(dane_postfix) | test(a_leader_without_a_majority_accepts) \
+  | (binary(interoperation) & test(/^(exim|opensmtpd)_/))
+NEED_NODE := binary(interoperation) & test(/^nodemailer_/)
+CANNOT_RUN = none() $(shell unshare --mount --net true 2>/dev/null || echo '| $(NEED_NAMESPACES)') \
+  $(shell command -v npm >/dev/null || echo '| ($(NEED_NODE))')
+
 .PHONY: test
 test: setup-test ## everything that is checked before a change lands
 	cargo fmt --all -- --check
@@ -152,7 +189,7 @@ test: setup-test ## everything that is checked before a change lands
 	cargo build --workspace --all-targets
 	@# All packages are named, so that what they need is built with the same features as above.
 	cargo build --workspace --features convoy-node/next-format --bin mtad-next
-	PATH="$(VENV)/bin:$(TOOLS)/bin:$$PATH" cargo nextest run --workspace
+	PATH="$(VENV)/bin:$(TOOLS)/bin:$$PATH" cargo nextest run --workspace -E 'not ($(CANNOT_RUN))'
 	@# The same seed each time: what fails here fails again.
 	PATH="$(TOOLS)/bin:$$PATH" CONVOY_FUZZ_SECONDS=60 \
 	  cargo nextest run --workspace --test fuzz --test-threads $(FUZZ_TARGETS)
@@ -261,7 +298,7 @@ $(NODEMAILER):
 	@if command -v npm >/dev/null; then \
 	  mkdir -p $(@D) && npm install --silent --no-audit --no-fund --prefix $(@D) \
 	    smtp-server@$(SMTP_SERVER_VERSION) nodemailer@$(NODEMAILER_VERSION) && touch $@; \
-	else echo "Node.js with npm is missing: mail is not exchanged with nodemailer"; fi
+	else echo "Node.js with npm is missing: the test with nodemailer is skipped"; fi
 
 $(VENV)/dkimpy-$(DKIMPY_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 	$(VENV)/bin/pip install --quiet "dkimpy[ed25519]==$(DKIMPY_VERSION)"

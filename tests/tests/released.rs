@@ -1,0 +1,313 @@
+//! Compatibility with the released commit ad9c135: its spool opens whole, and a cluster of its
+//! binaries is upgraded node by node.
+//!
+//! The tests that run released binaries are ignored; `make upgrade-test` and `make released-spool`
+//! build the binaries and name their directory in `CONVOY_RELEASED`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use convoy_node::clock::Timestamp;
+use convoy_tests::client::submit;
+use convoy_tests::history::{Answer, Transaction};
+use convoy_tests::laws::{Tolerance, judge};
+use convoy_tests::load::{Load, Pace, Source};
+use convoy_tests::node::{Launch, Node, eventually, mtactl_as};
+use convoy_tests::place::Place;
+use convoy_tests::programs::{free_port, run};
+use convoy_tests::receiver::Manner;
+use convoy_tests::shim::{Control, Shim};
+use convoy_tests::sink::{Behaviour, Sink, Tls};
+use convoy_tests::trial::{Setting, Target, Trial};
+use convoy_tests::{parcel, rows};
+use tempfile::TempDir;
+
+/// Relative to the crate's directory, in which tests run.
+const FIXTURE: &str = "fixtures/spool-ad9c135.tar.xz";
+/// The clock of the node that wrote the fixture: 2024-01-01. Its certificate has expired and its
+/// mail is years old from the first run on, so the test does not change as time passes.
+const WRITTEN_AT_MS: i64 = 1_704_067_200_000;
+/// Messages in the fixture. The first half is in tables and blob files, the rest in the log.
+const MESSAGES: u32 = 60;
+/// The message whose body is stored in several pieces.
+const LARGE: u32 = 1;
+const LARGE_BYTES: usize = 3 << 20;
+
+fn released(program: &str) -> Result<PathBuf> {
+    let directory = std::env::var_os("CONVOY_RELEASED");
+    let directory = directory.context("CONVOY_RELEASED is not set: run `make upgrade-test`")?;
+    Ok(Path::new(&directory).join(program).canonicalize()?)
+}
+
+/// What became of a message before the fixture was packed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Delivered,
+    InPausedQueue,
+    InPausedJob,
+    Held,
+    Deferred,
+}
+
+impl Fate {
+    const fn of(id: u32) -> Self {
+        [Self::Delivered, Self::InPausedQueue, Self::InPausedJob, Self::Held, Self::Deferred]
+            [id as usize % 5]
+    }
+}
+
+fn recipient(id: u32) -> String {
+    let domain = match Fate::of(id) {
+        Fate::Delivered => "delivered",
+        Fate::InPausedQueue => "paused",
+        Fate::InPausedJob => "job",
+        Fate::Held => "held",
+        Fate::Deferred => "deferred",
+    };
+    format!("user{id}@{domain}.example")
+}
+
+fn recipients(fates: &[Fate]) -> BTreeSet<String> {
+    (0..MESSAGES).filter(|id| fates.contains(&Fate::of(*id))).map(recipient).collect()
+}
+
+fn text(id: u32) -> String {
+    let size = if id == LARGE { LARGE_BYTES } else { [100, 2_000, 9_000][id as usize % 3] };
+    parcel::text(id, size)
+}
+
+/// Writes the node's own file. Its paths are relative, and everything else is pushed.
+fn write_own_config(directory: &Path) -> Result<()> {
+    let config = format!(
+        "spool spool\nlog-file mtad.log\nadmin-socket mtad.sock\nhost-name mta.example\n\
+         queue-partitions 2\nsmtp-listener 127.0.0.1:0\ncluster-listener 127.0.0.1:{}\n",
+        free_port()?
+    );
+    Ok(std::fs::write(directory.join("config"), config)?)
+}
+
+/// The pushed configuration. Mail may be a hundred years old before it bounces.
+fn shared_config(port: u16) -> String {
+    format!(
+        "<source 127.0.0.0/8>\n always-allow-relaying yes\n process-x-job yes\n</source>\n\
+         <domain *>\n smtp-hosts [127.0.0.1]:{port}\n max-smtp-out 7\n bounce-after 36500d\n\
+         </domain>\n<acct-file acct.csv>\n records d, b, t\n</acct-file>\n"
+    )
+}
+
+/// Waits until exactly these recipients have a row of this type, and fails on a repeated `d` row.
+async fn wait_for_rows(node: &Node, kind: &str, expected: &BTreeSet<String>) -> Result<()> {
+    let found = eventually(&format!("{} rows of type {kind}", expected.len()), async || {
+        let rows = rows::read(&node.directory, "acct").ok()?.into_iter();
+        let rows = rows.filter(|row| row["type"] == kind).map(|row| row["rcpt"].clone());
+        Some(rows.collect::<Vec<_>>()).filter(|rows| expected.iter().all(|to| rows.contains(to)))
+    });
+    let mut found = found.await.with_context(|| node.log())?;
+    found.sort();
+    assert_eq!(found, Vec::from_iter(expected.iter().cloned()));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "rewrites the fixture with released binaries: make released-spool"]
+async fn write_the_released_spool() -> Result<()> {
+    let (mtactl, temporary) = (released("mtactl")?, TempDir::new()?);
+    let directory = temporary.path();
+    let ask = async |words: &[&str]| mtactl_as(&mtactl, directory, words).await;
+    let behaviour = Behaviour::new(Tls::NotOffered).answering("deferred", "450 4.2.0 later");
+    let sink = Sink::start(behaviour).await?;
+    let environment = Shim::build(directory)?.environment(directory)?;
+    Control::of(directory)?.shift_wall(WRITTEN_AT_MS - i64::try_from(Timestamp::now().0)?)?;
+    let program = Some(released("mtad")?);
+    let launch = Launch { directory: directory.into(), environment, program, ..Launch::default() };
+    write_own_config(directory)?;
+    let shared = directory.join("cluster.conf");
+    std::fs::write(&shared, shared_config(sink.address.port()))?;
+
+    let mut node = Node::launch(&launch).await?;
+    ask(&["cluster", "init"]).await?;
+    ask(&["config", "push", &shared.display().to_string()]).await?;
+    for words in [["queue", "paused.example/*"], ["queue", "held.example/*"], ["job", "spring"]] {
+        ask(&["pause", words[0], words[1]]).await?;
+    }
+    for id in 0..MESSAGES {
+        if id == MESSAGES / 2 {
+            // A start moves what is in the write-ahead log to tables and blob files.
+            node.stop().await?;
+            node = Node::launch(&launch).await?;
+        }
+        let job = if Fate::of(id) == Fate::InPausedJob { "x-job: spring\r\n" } else { "" };
+        submit(node.listeners[0], &[&recipient(id)], &format!("{job}{}", text(id))).await?;
+    }
+    ask(&["list", "--queue", "held.example/*", "--hold"]).await?;
+    ask(&["resume", "queue", "held.example/*"]).await?;
+    wait_for_rows(&node, "d", &recipients(&[Fate::Delivered])).await?;
+    wait_for_rows(&node, "t", &recipients(&[Fate::Deferred])).await?;
+    // Later attempts would go to a port that the test of the fixture does not own.
+    ask(&["pause", "queue", "deferred.example/*"]).await?;
+    node.stop().await?;
+
+    let pack = "(cd \"$1\" && XZ_OPT=-9e tar --create --xz --file - --owner 0 --group 0 \
+                --sort name --exclude 'LOG*' spool acct*.csv) > \"$2\"";
+    run("sh", &["-c", pack, "sh", &directory.display().to_string(), FIXTURE]).await.map(drop)
+}
+
+/// Pushes the stored configuration again, with only the port of the receiver changed.
+async fn redirect(node: &Node, sink: &Sink) -> Result<()> {
+    let stored = node.mtactl(&["config", "show"]).await?;
+    let port = regex::Regex::new(r"\]:\d+")?;
+    let text = port.replace(&stored, format!("]:{}", sink.address.port()));
+    ensure!(text.contains(&shared_config(sink.address.port())), "another configuration: {stored}");
+    let path = node.directory.join("cluster.conf");
+    std::fs::write(&path, text.as_bytes())?;
+    node.mtactl(&["config", "push", &path.display().to_string()]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_released_spool_opens_whole_and_all_of_it_is_delivered() -> Result<()> {
+    let temporary = TempDir::new()?;
+    let (directory, sink) = (temporary.path(), Sink::start(Behaviour::new(Tls::NotOffered)).await?);
+    let into = directory.display().to_string();
+    run("tar", &["--extract", "--no-same-owner", "--file", FIXTURE, "--directory", &into]).await?;
+    write_own_config(directory)?;
+    let node = Node::restart(directory).await?;
+    redirect(&node, &sink).await?;
+
+    // Each step delivers its own messages and no others, so every pause and hold has survived.
+    let mut done = vec![Fate::Delivered];
+    wait_for_rows(&node, "d", &recipients(&done)).await?;
+    for (fate, command) in [
+        (Fate::InPausedQueue, &["resume", "queue", "paused.example/*"][..]),
+        (Fate::InPausedJob, &["resume", "job", "spring"]),
+        (Fate::Held, &["list", "--queue", "held.example/*", "--release"]),
+        (Fate::Deferred, &["resume", "queue", "deferred.example/*"]),
+    ] {
+        node.mtactl(command).await?;
+        done.push(fate);
+        wait_for_rows(&node, "d", &recipients(&done)).await?;
+    }
+    wait_for_rows(&node, "t", &recipients(&[Fate::Deferred])).await?;
+
+    let messages = sink.messages();
+    let by_recipient: BTreeMap<_, _> = messages.iter().map(|m| (&m.recipients[0], m)).collect();
+    let queued: Vec<u32> = (0..MESSAGES).filter(|id| Fate::of(*id) != Fate::Delivered).collect();
+    assert_eq!(messages.len(), queued.len());
+    for id in queued {
+        let message = by_recipient.get(&format!("<{}>", recipient(id)));
+        let is_intact = message.is_some_and(|message| message.data.ends_with(text(id).as_bytes()));
+        ensure!(is_intact, "message {id} is missing or changed");
+    }
+    node.mtactl(&["audit"]).await?;
+    ensure!(!node.log().contains(" damaged "), "{}", node.log());
+    node.stop().await
+}
+
+/// A cluster of released binaries under load. Mail to `paused.example` stays queued until the end.
+async fn start_released_cluster(directory: &Path) -> Result<(Trial, Source)> {
+    let target = |domain: &str| Target { domain: domain.to_owned(), ..Target::default() };
+    let manner = Manner { defer_messages: 0.05, ..Manner::default() };
+    let targets = vec![
+        Target { manner, ..target("plain.example") },
+        Target { encrypted: true, ..target("tls.example") },
+        target("paused.example"),
+    ];
+    let mut setting = Setting::new(3, Place::loopback(), directory.to_owned(), targets);
+    (setting.more, setting.program) = ("queue-partitions 3\n".to_owned(), Some(released("mtad")?));
+    let trial = Trial::start(setting).await?;
+    let shared = directory.join("cluster.conf");
+    std::fs::write(&shared, trial.cluster.shared().replace("queue-partitions 3\n", ""))?;
+    trial.cluster.ask(&["config", "push", &shared.display().to_string()]).await?;
+    trial.cluster.ask(&["pause", "queue", "paused.example/*"]).await?;
+    let source = trial.send(Load {
+        per_connection: 10,
+        recipients: 1..=3,
+        sizes: vec![200, 5_000, 60_000],
+        bounces: 0.05,
+        pace: Pace::Open(15.0),
+        // Each connection waits for its own node, so that every node gets mail.
+        moves_on: false,
+        retries: 1000,
+        ..trial.load(20_000)
+    });
+    Ok((trial, source))
+}
+
+/// Has `leader` lead every group, and waits until it delivers and all nodes accept mail.
+async fn check_mail_flows(trial: &Trial, source: &Source, leader: u8) -> Result<()> {
+    for group in trial.cluster.status().await?.groups {
+        trial.cluster.transfer(&group.name, leader).await?;
+    }
+    let (since, before) = (trial.now(), source.accepted());
+    eventually("all nodes to accept mail", async || {
+        let attempts = source.sent().into_iter().flat_map(|sent| sent.attempts);
+        let accepted = attempts.filter(|one| one.answer == Answer::Accepted && one.ended > since);
+        let nodes: BTreeSet<u8> = accepted.map(|one| one.node).collect();
+        (nodes.len() == 3 && source.accepted() > before + 30).then_some(())
+    })
+    .await?;
+    let by_leader = |transaction: &Transaction| transaction.node == Some(leader);
+    eventually("a delivery", async || trial.ledger.first_taken(since, by_leader).map(drop)).await
+}
+
+/// Replaces the program of a node as `docs/upgrade.md` says. Then the node leads, and a neighbour.
+async fn install(
+    trial: &mut Trial,
+    source: &Source,
+    node: u8,
+    mtad: Option<PathBuf>,
+) -> Result<()> {
+    trial.cluster.mtactl(node, &["drain"]).await?;
+    trial.cluster.terminate(node).await?;
+    trial.cluster.restart_as(node, mtad).await?;
+    trial.cluster.wait_redundant().await?;
+    check_mail_flows(trial, source, node).await?;
+    check_mail_flows(trial, source, (node + 1) % 3).await
+}
+
+async fn upgrade(trial: &mut Trial, source: Source) -> Result<()> {
+    let finish = ["cluster", "upgrade", "--finish"];
+    check_mail_flows(trial, &source, 0).await?;
+    install(trial, &source, 2, None).await?;
+    let refused = trial.cluster.mtactl(2, &finish).await;
+    let said = refused.err().context("the upgrade was finished with old members")?.to_string();
+    ensure!(said.contains("n1 is too old"), "{said}");
+    install(trial, &source, 2, Some(released("mtad")?)).await.context("going back")?;
+    for node in [2, 1, 0] {
+        install(trial, &source, node, None).await.with_context(|| format!("node {node}"))?;
+    }
+    let finished = trial.cluster.json(0, &finish).await?;
+    ensure!(finished["raised"] == true && finished["level"] == 2, "{finished}");
+    check_mail_flows(trial, &source, 2).await?;
+
+    let sent = source.stop().await;
+    trial.cluster.ask(&["resume", "queue", "paused.example/*"]).await?;
+    let missing = trial.settle(&sent, Duration::from_secs(120)).await;
+    ensure!(missing.is_empty(), "neither delivered nor bounced: {missing:?}");
+    trial.cluster.wait_audited().await?;
+    let judgement = judge(&trial.history(sent).await?, Tolerance::default());
+    let figures = &judgement.figures;
+    println!("{figures:?}");
+    ensure!(judgement.violations.is_empty(), "{:?}", judgement.violations);
+    ensure!(figures.accepted > 500 && figures.bounced > 0 && figures.duplicates == 0);
+    for node in 0..3 {
+        ensure!(!trial.cluster.log(node).contains(" damaged "), "node {node} reported damage");
+    }
+
+    trial.cluster.terminate(1).await?;
+    let refused = trial.cluster.restart_as(1, Some(released("mtad")?)).await;
+    let said = format!("{:#}", refused.err().context("the released mtad opened format 2")?);
+    ensure!(said.contains("is in format 2"), "{said}");
+    trial.cluster.restart_as(1, None).await?;
+    trial.cluster.wait_redundant().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs released binaries: make upgrade-test"]
+async fn a_released_cluster_is_upgraded_under_load() -> Result<()> {
+    let directory = TempDir::new()?;
+    let (mut trial, source) = start_released_cluster(directory.path()).await?;
+    let upgraded = upgrade(&mut trial, source).await;
+    upgraded.with_context(|| trial.cluster.logs())
+}
