@@ -102,7 +102,8 @@ impl Group {
         for payload in log {
             *index += 1;
             let group = GroupId::ACCOUNTING;
-            let entry = Committed { group, index: *index, term: 1, payload, bodies: Vec::new() };
+            let entry =
+                Committed { group, index: *index, term: 1, format: 1, payload, bodies: Vec::new() };
             machine.apply(&entry, state).unwrap();
         }
         machine.written().unwrap();
@@ -122,7 +123,8 @@ impl Propose for Group {
         let (machine, state, index) = &mut *replica;
         *index += 1;
         self.log.lock().push(payload.clone());
-        let entry = Committed { group, index: *index, term: 1, payload, bodies: Vec::new() };
+        let entry =
+            Committed { group, index: *index, term: 1, format: 1, payload, bodies: Vec::new() };
         machine.apply(&entry, state).unwrap();
         machine.written().unwrap();
         let every = self.loses_answers.load(Ordering::SeqCst);

@@ -126,6 +126,7 @@ impl Replica {
                 group: GroupId::ACCOUNTING,
                 index: 10 + self.applied as u64,
                 term: 1,
+                format: 1,
                 payload: log[self.applied].encode_to_vec().into(),
                 bodies: Vec::new(),
             };

@@ -67,11 +67,14 @@ impl Gathered {
         match ask {
             Ask::Batch(batch, answer) => {
                 self.rows += batch.rows.len();
-                self.bytes += batch.rows.iter().map(|row| row.record.len()).sum::<usize>();
+                self.bytes += batch.encoded_len();
                 self.batches.push((batch, answer));
             }
             Ask::Rotate(rotate, answer) => self.rotate = Some((rotate, answer)),
-            Ask::Posted(posted, answer) => self.posted.push((posted, answer)),
+            Ask::Posted(posted, answer) => {
+                self.bytes += posted.encoded_len();
+                self.posted.push((posted, answer));
+            }
         }
     }
 

@@ -163,6 +163,10 @@ pub(crate) const FIELDS: &[Field] = &[
     field(search::COLUMN, DBT_R, |r, _| {
         r.message.map_or(Cow::Borrowed(""), |id| Cow::Owned(id.to_string()))
     }),
+    // Empty unless set, as in the files of a node that does not know the field.
+    field("possibleDuplicate", DBT, |r, _| {
+        Cow::Borrowed(if r.possible_duplicate { "yes" } else { "" })
+    }),
     field("userString", DBT_TQ_R, |_, s| Cow::Borrowed(s.user_string)),
     field("repSourceIp", &[FeedbackLoop], text!(rcv_destination_ip)),
     field("feedbackType", &[FeedbackLoop], reported!(feedback_type)),

@@ -64,6 +64,7 @@ impl Replica {
                 group: GroupId::ACCOUNTING,
                 index: 10 + self.applied as u64,
                 term: 1,
+                format: 1,
                 payload: log[self.applied].encode_to_vec().into(),
                 bodies: Vec::new(),
             };
@@ -399,6 +400,7 @@ fn only_the_proposing_process_feeds_its_pipes() {
             group: GroupId::ACCOUNTING,
             index: 1,
             term: 1,
+            format: 1,
             payload: entry.encode_to_vec().into(),
             bodies: Vec::new(),
         };

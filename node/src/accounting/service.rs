@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
+use prost::Message as _;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -12,6 +13,7 @@ use super::board::Board;
 use super::collector::{Ask, not_collector, stands};
 use super::wire;
 use crate::id::GroupId;
+use crate::queue::codec::entry_size::MAX_ENTRY_BYTES;
 use crate::queue::door::Propose;
 use crate::queue::model::OutboxPosition;
 
@@ -21,6 +23,10 @@ pub use wire::accounting_collector_server::AccountingCollectorServer;
 const IN_FLIGHT: usize = 64;
 /// Rows of one batch.
 const BATCH_ROWS_MAX: usize = 4096;
+/// Bytes of one batch. The rest of an entry is room for the batches before it, and the layout.
+const BATCH_BYTES_MAX: usize = MAX_ENTRY_BYTES / 2;
+/// Bytes of the name of a file to rotate.
+const NAME_BYTES_MAX: usize = 4096;
 
 /// Implements the service.
 #[derive(Clone)]
@@ -56,6 +62,10 @@ impl wire::accounting_collector_server::AccountingCollector for CollectorService
         &self,
         request: Request<wire::Rotate>,
     ) -> Result<Response<wire::Rotated>, Status> {
+        if request.get_ref().file.len() > NAME_BYTES_MAX {
+            let text = format!("the name of an accounting file has at most {NAME_BYTES_MAX} bytes");
+            return Err(Status::invalid_argument(text));
+        }
         let (answer, answered) = oneshot::channel();
         let ask = Ask::Rotate(request.into_inner(), answer);
         self.asks.send(ask).await.map_err(|_| not_collector())?;
@@ -133,6 +143,9 @@ fn refusal(batch: &wire::Batch) -> Option<&'static str> {
     let mut last = wire::position(batch.previous);
     if batch.rows.is_empty() || batch.rows.len() > BATCH_ROWS_MAX {
         return Some("a batch has 1 to 4096 rows");
+    }
+    if batch.encoded_len() > BATCH_BYTES_MAX {
+        return Some("a batch has at most 16 MiB");
     }
     if !wire::partition(batch.partition).is_partition() {
         return Some("not a partition of the queue");

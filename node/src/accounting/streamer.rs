@@ -30,13 +30,14 @@ use super::wire;
 use super::wire::accounting_collector_client::AccountingCollectorClient;
 use crate::clock::{Instant, monotonic};
 use crate::id::{GroupId, NodeId};
+use crate::queue::codec::entry_size::OUTBOX_PAGE_BYTES;
 use crate::queue::door::Outbox;
 use crate::queue::model::{OutboxPosition, OutboxRow};
 
 /// Rows of one batch.
 const BATCH_ROWS: usize = 256;
 /// Bytes of one batch, which may go beyond by one row.
-const BATCH_BYTES: usize = 256 << 10;
+const BATCH_BYTES: usize = OUTBOX_PAGE_BYTES;
 /// Rows of one partition on their way.
 const WINDOW_ROWS: usize = 2048;
 /// Batches of one partition on their way: few enough that answers never fill the connection.
@@ -375,7 +376,9 @@ impl Session {
             let rows = self.outbox.rows(group, sent, BATCH_ROWS).await;
             let batch = batch(group, sent, &rows);
             let Some(lane) = self.lanes.get_mut(&group) else { break };
-            lane.has_more = rows.len() == BATCH_ROWS || batch.rows.len() < rows.len();
+            // The outbox counts its keys, too, so a page that it cut has somewhat fewer bytes.
+            let bytes: usize = rows.iter().map(|row| row.record.len()).sum();
+            lane.has_more = rows.len() == BATCH_ROWS || bytes >= BATCH_BYTES / 2;
             let Some(last) = batch.rows.last().map(|row| row.position) else { break };
             lane.step = Step::Sending(wire::position(last));
             lane.in_flight.push_back(batch.rows.len());

@@ -203,6 +203,7 @@ async fn propose(ports: &Ports, expected: u64, plan: Plan) -> Result<Option<u64>
             }
             Ok(Changed::Refused | Changed::Done) => return Ok(None),
             Err(ReportError::Stopping) => return Err(Status::unavailable("mtad is stopping")),
+            Err(error @ ReportError::TooLarge) => return Err(super::reply::not_recorded(error)),
             Err(ReportError::LostLeadership) if monotonic() < deadline => {
                 answer_lost = true;
                 tokio::time::sleep(PROPOSE_AGAIN).await;

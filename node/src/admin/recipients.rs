@@ -19,6 +19,7 @@ use crate::clock::Timestamp;
 use crate::id::Locator;
 use crate::message::headers::Headers;
 use crate::message::{Class, Envelope, Origin, Outcome, Recipient, Record, RecordType};
+use crate::queue::codec::entry_size::SPLIT_BYTES;
 use crate::queue::model::{Operation, Stored, Target, Waiting};
 use crate::queue::pattern::Held;
 
@@ -291,7 +292,8 @@ async fn delete_here(
     let mut walk = Walk::new(Arc::clone(&ports.queue));
     let mut progress = proto::DeleteProgress::default();
     while let Some(page) = walk.next().await {
-        let mut targets = Vec::new();
+        let delete = |targets| Operation::Delete { targets };
+        let (mut targets, mut logged_bytes) = (Vec::new(), 0);
         for stored in &page {
             let meant: Vec<_> = filter.select(stored, now).collect();
             let has_rows = accounted && meant.iter().any(|&(_, one)| wants_row(ports, one));
@@ -305,9 +307,15 @@ async fn delete_here(
                     ..deletion(ports, &stored.envelope, waiting, now)
                 });
                 targets.push(target(stored, waiting, record));
+                // Every row repeats the headers, so the rows of a page may not fit into memory.
+                logged_bytes += headers.iter().map(|(_, value)| value.len()).sum::<usize>();
+                if logged_bytes >= SPLIT_BYTES {
+                    let targets = std::mem::take(&mut targets);
+                    progress.deleted += operate(ports.queue.as_ref(), targets, delete).await?;
+                    logged_bytes = 0;
+                }
             }
         }
-        let delete = |targets| Operation::Delete { targets };
         progress.deleted += operate(ports.queue.as_ref(), targets, delete).await?;
         progress.examined = walk.examined;
         if items.send(Ok(progress.clone())).await.is_err() {

@@ -46,6 +46,7 @@ pub(super) fn not_recorded(error: ReportError) -> Status {
              command",
         ),
         ReportError::Stopping => Status::unavailable("mtad is stopping"),
+        ReportError::TooLarge => Status::invalid_argument("the change is too large to replicate"),
     }
 }
 

@@ -58,6 +58,7 @@ pub(crate) const FIELDS: &[(&str, &[RecordType])] = &[
     ("dlvTlsPolicy", OUTBOUND),
     ("dlvTlsGroup", ATTEMPTS),
     ("messageId", MESSAGE),
+    ("possibleDuplicate", ATTEMPTS),
     ("repSourceIp", REPORT),
     ("feedbackType", REPORT),
     ("format", PARSED),

@@ -29,7 +29,7 @@ fn configuration(text: &str) -> Config {
 }
 
 /// A domain whose mail goes to `sink`.
-fn domain(name: &str, sink: &Sink, rest: &str) -> String {
+pub(super) fn domain(name: &str, sink: &Sink, rest: &str) -> String {
     let address = sink.address;
     let (ip, port) = (address.ip(), address.port());
     format!("<domain {name}>\n smtp-hosts [{ip}]:{port}\n{rest}\n</domain>\n")

@@ -17,11 +17,12 @@ use super::claim::Claims;
 use super::eager::Eager;
 use super::egress::Egress;
 use super::held_up::HeldUp;
+use super::hold::UnknownAttempts;
 use super::late::Failures;
 use super::limits::{Limits, Shared};
 use super::modes::Modes;
 use super::proxies::Proxies;
-use super::session::Writers;
+use super::session::{LargeReports, Writers};
 use super::signing::Signer;
 use super::tls_log::TlsLog;
 use super::trace::Traces;
@@ -88,6 +89,8 @@ pub(crate) struct Environment {
     pub(crate) claims: Arc<Claims>,
     pub(crate) under_way: Arc<UnderWay>,
     pub(crate) bodies: Bodies,
+    pub(crate) large_reports: LargeReports,
+    pub(crate) unknown_attempts: UnknownAttempts,
     pub(crate) limits: Limits,
     pub(crate) connectors: Connectors,
     /// To web servers, for `type http-delivery`.
@@ -126,6 +129,8 @@ impl Environment {
             claims: Arc::default(),
             under_way: Arc::default(),
             bodies: Bodies::new(config.load().server.max_bytes_in_delivery),
+            large_reports: LargeReports::default(),
+            unknown_attempts: UnknownAttempts::default(),
             limits: Limits::new(&config.load(), shared),
             connectors: Connectors::default(),
             posting: Posting::new(Arc::clone(&resolver)),

@@ -10,17 +10,18 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::damaged;
 use super::environment::Environment;
 use super::outgoing;
 use super::record::{Attempt, Path};
 use super::report;
-use super::session::settle;
+use super::session::settle_results;
 use super::strand::{PAGE_ROWS, next_page};
 use crate::clock::Timestamp;
 use crate::config::{Config, DomainSettings};
 use crate::id::{GroupId, QueueName};
 use crate::message::Outcome;
-use crate::queue::model::Due;
+use crate::queue::model::{BodyFault, Due};
 
 /// Queues remembered. Of one that is forgotten, somebody may be told an interval later.
 const QUEUES_MAX: usize = 10_000;
@@ -113,7 +114,10 @@ impl Late {
         if !claim.recipients.iter().any(asks) {
             return true;
         }
-        let Some(body) = self.env.work.body(locator).await else { return true };
+        let body = self.env.work.body(locator).await;
+        let is_lost = body.is_none() && self.env.work.body_fault(locator) == Some(BodyFault::Lost);
+        // While the body is being repaired, the DSN returns no content.
+        let body = body.unwrap_or_default();
         outgoing::readdress(&self.config, &self.queue.vmta, &mut stored.envelope);
         let attempt = Attempt {
             config: &self.config,
@@ -123,10 +127,13 @@ impl Late {
             path: &Path::default(),
             now: Timestamp::now(),
         };
-        match report::delay(&attempt, &claim.recipients, &self.outcome) {
-            Some(report) => settle(&self.env, term, vec![report]).await,
-            None => true,
-        }
+        let results = if is_lost {
+            let open = stored.waiting.iter().filter(|w| claim.recipients.contains(&w.recipient));
+            damaged::results(&attempt, open, BodyFault::Lost)
+        } else {
+            report::delay(&attempt, &claim.recipients, &self.outcome)
+        };
+        settle_results(&self.env, term, results).await
     }
 }
 

@@ -16,6 +16,7 @@ mod broken;
 mod by_hand;
 mod claim;
 mod classify;
+mod damaged;
 mod destination;
 mod eager;
 mod ear;
@@ -27,6 +28,7 @@ mod fixture;
 mod flow;
 mod free;
 mod held_up;
+mod hold;
 mod late;
 pub mod limits;
 mod message;
@@ -37,6 +39,7 @@ pub(crate) mod rate;
 mod record;
 mod report;
 mod reroute;
+mod results;
 mod retry;
 mod route;
 mod scheduler;
@@ -369,6 +372,8 @@ mod tests;
 
 #[cfg(test)]
 mod egress_test;
+#[cfg(test)]
+mod faults_test;
 #[cfg(test)]
 mod patterns_test;
 #[cfg(test)]

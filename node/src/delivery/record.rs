@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::classify::{NO_SUCH_DOMAIN, QUEUE_BOUNCED};
+use super::damaged;
 use crate::clock::Timestamp;
 use crate::config::settings::DeliveryType;
 use crate::config::{Config, DomainSettings};
@@ -87,7 +88,11 @@ pub(crate) fn of(
     }
     name_missing_way(&mut record, path, outcome);
     name_bounced_queue(&mut record, outcome);
-    if outcome.class != Class::Delivered {
+    if damaged::is_cause_of(outcome) {
+        // No pattern may blame the address for a fault of the spool.
+        "other".clone_into(&mut record.bounce_cat);
+        record.dsn_status = format!("{} (message body damaged)", outcome.status);
+    } else if outcome.class != Class::Delivered {
         record.bounce_cat = category(config, outcome);
     } else if kind == RecordType::Delivery {
         config.delivery_category().clone_into(&mut record.bounce_cat);

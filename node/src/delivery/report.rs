@@ -7,17 +7,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::classify;
-use super::record::{self, Attempt};
+use super::record::Attempt;
+use super::results::{Pending, Results};
 use super::retry::{self, Next};
 use crate::clock::Timestamp;
 use crate::config::{Config, DomainSettings};
 use crate::id::{DEFAULT_VMTA, MessageId, QueueName};
 use crate::message::dsn::{self, Kind, Notice, Reported, Wording};
-use crate::message::headers::Headers;
 use crate::message::{
     BodyType, Class, Envelope, Notify, Origin, Outcome, Recipient, RecordType, RequireTls, Ret,
 };
-use crate::queue::model::{RecipientResult, Report, Stored, Submission, Waiting};
+use crate::queue::model::{RecipientResult, Stored, Submission, Waiting};
 use crate::smtp::address::{Address, ReversePath};
 
 /// The result of an attempt for one recipient.
@@ -29,46 +29,34 @@ pub(crate) struct Tried<'a> {
     pub(crate) counts: bool,
 }
 
-/// The reports of an attempt: one, or one more for each kind of notice that it causes. `jitter`
-/// is from 0 to 1.
-pub(crate) fn reports(attempt: &Attempt<'_>, tried: Vec<Tried<'_>>, jitter: f64) -> Vec<Report> {
-    let headers = needs_headers(attempt.config).then(|| Headers::parse(attempt.body));
-    let mut groups: [Vec<RecipientResult>; 4] = Default::default();
-    for one in tried {
-        let result = result(attempt, headers.as_ref(), &one, jitter);
-        let group = match notice_kind(attempt, &result) {
-            None => 0,
-            Some(Kind::Failure) => 1,
-            Some(Kind::Delay) => 2,
-            Some(Kind::Success) => 3,
-        };
-        groups[group].push(result);
-    }
-    let kinds = [None, Some(Kind::Failure), Some(Kind::Delay), Some(Kind::Success)];
-    let full = kinds.into_iter().zip(groups).filter(|(_, group)| !group.is_empty());
-    let mut reports: Vec<Report> = full.map(|(kind, group)| report(attempt, kind, group)).collect();
-    if let Some(to) = &attempt.settings.bcc_upon_delivery {
-        add_copy(attempt, to, &mut reports);
-    }
-    reports
+/// The reports of an attempt: one for each kind of notice that it causes, and more where they would
+/// be too large. `jitter` is from 0 to 1.
+pub(crate) fn reports<'a>(
+    attempt: &Attempt<'a>,
+    tried: Vec<Tried<'a>>,
+    jitter: f64,
+) -> Results<'a> {
+    let pending = |tried: Tried<'a>| {
+        let row_for = Some(tried.waiting);
+        let result = result(attempt, tried, jitter);
+        Pending { dsn: notice_kind(attempt, &result), result, row_for }
+    };
+    Results::new(attempt, tried.into_iter().map(pending).collect())
 }
 
-/// Adds a copy for `bcc-upon-delivery`, one for all to whom the attempt has delivered. There is none of
+/// The copy for `bcc-upon-delivery`, one for all to whom the attempt has delivered. There is none of
 /// what this server writes itself, copies above all, and none where only their reader got the message.
-fn add_copy(attempt: &Attempt<'_>, to: &str, reports: &mut [Report]) {
+pub(super) fn bcc_copy(attempt: &Attempt<'_>, results: &[RecipientResult]) -> Option<Submission> {
     let envelope = &attempt.stored.envelope;
     // Configurations are checked.
-    let Ok(to) = Address::parse(to) else { return };
+    let to = Address::parse(attempt.settings.bcc_upon_delivery.as_deref()?).ok()?;
     let mailbox = to.mailbox();
     let is_another = |result: &RecipientResult| {
         let address = &envelope.recipients[usize::from(result.recipient)].address;
         result.outcome.class == Class::Delivered && address.mailbox() != mailbox
     };
-    let delivers = |report: &&mut Report| report.results.iter().any(is_another);
-    let Some(report) = reports.iter_mut().find(delivers) else { return };
-    if envelope.origin != Origin::Internal {
-        report.copy = Some(copy(attempt, &to));
-    }
+    let is_due = envelope.origin != Origin::Internal && results.iter().any(is_another);
+    is_due.then(|| copy(attempt, &to))
 }
 
 /// The message once more. Nobody hears what becomes of it: its sender does not know of it.
@@ -93,18 +81,12 @@ pub(crate) fn needs_headers(config: &Config) -> bool {
     kinds.into_iter().any(|kind| !config.accounting_headers(kind).is_empty())
 }
 
-/// The result as the queue takes it; an attempt that was the last one bounces.
-fn result(
-    attempt: &Attempt<'_>,
-    headers: Option<&Headers<'_>>,
-    tried: &Tried<'_>,
-    jitter: f64,
-) -> RecipientResult {
-    let Tried { waiting, outcome, counts } = tried;
-    let mut outcome = outcome.clone();
+/// The result as the queue takes it, still without its row; an attempt that was the last one bounces.
+fn result(attempt: &Attempt<'_>, tried: Tried<'_>, jitter: f64) -> RecipientResult {
+    let Tried { waiting, mut outcome, counts } = tried;
     let mut next_due = attempt.now;
     if outcome.class == Class::Deferred {
-        let attempts = waiting.attempts.saturating_add(u32::from(*counts));
+        let attempts = waiting.attempts.saturating_add(u32::from(counts));
         let envelope = &attempt.stored.envelope;
         let end = retry::expires_at(attempt.settings, envelope);
         let limits = (end, envelope.schedule.as_deref());
@@ -115,10 +97,10 @@ fn result(
     }
     RecipientResult {
         recipient: waiting.recipient,
-        record: record::of(attempt, headers, waiting, &outcome),
+        record: None,
         outcome,
         next_due,
-        counts_as_attempt: *counts,
+        counts_as_attempt: counts,
         moved_to: None,
     }
 }
@@ -154,11 +136,11 @@ fn notice_kind(attempt: &Attempt<'_>, result: &RecipientResult) -> Option<Kind> 
 
 /// Tells of those among these recipients whose sender wants to hear of delays. Nothing was tried for
 /// them, and they stay in their place.
-pub(crate) fn delay(
-    attempt: &Attempt<'_>,
+pub(crate) fn delay<'a>(
+    attempt: &Attempt<'a>,
     recipients: &[u16],
     outcome: &Outcome,
-) -> Option<Report> {
+) -> Results<'a> {
     let Stored { envelope, waiting, .. } = attempt.stored;
     let asks = |waiting: &&Waiting| {
         let number = waiting.recipient;
@@ -172,12 +154,10 @@ pub(crate) fn delay(
         moved_to: None,
         record: None,
     };
-    let results: Vec<_> = waiting.iter().filter(asks).map(result).collect();
-    if results.is_empty() || !may_be_told(attempt) {
-        return None;
-    }
-    let notice = notice(attempt, Kind::Delay, &results);
-    Some(Report { notice, ..Report::of(attempt.stored.locator, results) })
+    let pending =
+        |waiting| Pending { result: result(waiting), row_for: None, dsn: Some(Kind::Delay) };
+    let told = may_be_told(attempt).then(|| waiting.iter().filter(asks).map(pending).collect());
+    Results::new(attempt, told.unwrap_or_default())
 }
 
 /// True in the last attempt before the message has waited for another interval: so there is one
@@ -189,12 +169,12 @@ fn is_late(attempt: &Attempt<'_>, next_due: Timestamp) -> bool {
     intervals(attempt.now) < intervals(next_due)
 }
 
-fn report(attempt: &Attempt<'_>, kind: Option<Kind>, results: Vec<RecipientResult>) -> Report {
-    let notice = kind.and_then(|kind| notice(attempt, kind, &results));
-    Report { notice, ..Report::of(attempt.stored.locator, results) }
-}
-
-fn notice(attempt: &Attempt<'_>, kind: Kind, results: &[RecipientResult]) -> Option<Submission> {
+/// The DSN of `kind` about `results`.
+pub(super) fn notice(
+    attempt: &Attempt<'_>,
+    kind: Kind,
+    results: &[RecipientResult],
+) -> Option<Submission> {
     let Attempt { config, settings, stored, body, path, now } = *attempt;
     let sender = stored.envelope.sender.address()?;
     let id = MessageId::new(now, rand::random());

@@ -5,7 +5,7 @@ use crate::delivery::record::Path;
 use crate::id::Locator;
 use crate::message::{Record, Status};
 use crate::queue::codec;
-use crate::queue::model::Stored;
+use crate::queue::model::{Report, Stored};
 
 const HOUR_S: u64 = 3600;
 
@@ -42,7 +42,7 @@ impl Case {
             outcome: outcome.clone(),
             counts: true,
         });
-        reports(&attempt, tried.collect(), 0.0)
+        reports(&attempt, tried.collect(), 0.0).collect()
     }
 
     /// The accounting row of an outcome for the first recipient.
@@ -141,7 +141,7 @@ fn who_waits_for_a_queue_is_told_of_and_stays_where_he_is() {
     let mut case = Case::new("", Message { notify, to: &to, ..Message::default() });
     let told = |case: &Case, recipients: &[u16]| {
         let body = Bytes::from_static(b"Subject: x\r\n\r\nbody\r\n");
-        delay(&case.attempt(&body), recipients, &outcome(Class::Deferred))
+        delay(&case.attempt(&body), recipients, &outcome(Class::Deferred)).next()
     };
     let report = told(&case, &[1]).unwrap();
     let [result] = report.results.as_slice() else { panic!("{report:?}") };
@@ -283,4 +283,36 @@ fn domains_of_senders_decide_about_their_notices() {
     let replaced = text(other).unwrap();
     assert!(replaced.contains("421 service unavailable"), "{replaced}");
     assert!(!replaced.contains("go away"), "{replaced}");
+}
+
+#[test]
+fn long_rows_are_split_by_bytes_and_each_part_has_the_dsn_of_its_recipients() {
+    let to: Vec<String> = (0..100).map(|n| format!("r{n}@x.example")).collect();
+    let to: Vec<&str> = to.iter().map(String::as_str).collect();
+    let mut case =
+        Case::new("bcc-upon-delivery c@y.example", Message { to: &to, ..Message::default() });
+    let rows = "<acct-file a.csv>\n records d, b\n record-fields d *, header_To\n\
+        record-fields b *, header_To\n</acct-file>";
+    case.config = Config::from_text(rows).unwrap();
+    let body = Bytes::from(format!("To: {}\r\n\r\nbody\r\n", "x".repeat(100_000)));
+    let tried = case.stored.waiting.iter().map(|waiting| {
+        let class = if waiting.recipient % 2 == 0 { Class::Delivered } else { Class::Bounced };
+        Tried { waiting, outcome: outcome(class), counts: true }
+    });
+    let results = reports(&case.attempt(&body), tried.collect(), 0.0);
+    assert!(results.is_large() && results.remaining().all(|result| result.record.is_none()));
+    let parts: Vec<Report> = results.collect();
+    assert_eq!(parts.iter().map(|part| part.results.len()).collect::<Vec<_>>(), [41, 9, 41, 9]);
+    assert_eq!(parts.iter().filter(|part| part.copy.is_some()).count(), 1);
+    for part in &parts {
+        let dsn = part.notice.as_ref().map(|dsn| String::from_utf8_lossy(&dsn.body));
+        let dsn = dsn.unwrap_or_default();
+        let bounced = usize::try_from(part.outcomes().bounced).unwrap();
+        assert_eq!(dsn.matches("Final-Recipient").count(), bounced);
+        for result in &part.results {
+            let row = codec::read_record(result.record.as_ref().unwrap()).unwrap();
+            assert_eq!(row.headers[0].1.len(), 100_000);
+            assert_eq!(dsn.contains(&format!("rfc822; {}", row.rcpt)), bounced > 0);
+        }
+    }
 }

@@ -15,17 +15,17 @@ use futures_util::{StreamExt as _, stream};
 use super::classify;
 use super::environment::Environment;
 use super::outgoing;
-use super::record::{self, Attempt, Path};
+use super::record::{Attempt, Path};
 use super::report::needs_headers;
+use super::results::{Pending, Results};
 use super::route;
-use super::session::settle;
+use super::session::settle_results;
 use super::sweep::turn;
 use crate::clock::Timestamp;
 use crate::config::{Config, DomainSettings};
 use crate::id::{GroupId, Locator, QueueName};
-use crate::message::headers::Headers;
 use crate::message::{Class, Envelope, Outcome};
-use crate::queue::model::{Due, RecipientResult, Report, Stored, Waiting, Wake};
+use crate::queue::model::{Due, RecipientResult, Stored, Waiting, Wake};
 use crate::queue::pattern::Held;
 
 pub(super) const PAGE_ROWS: usize = 512;
@@ -140,41 +140,27 @@ impl Strand {
         if job.is_some_and(|job| held.is_job_paused(job)) {
             return true;
         }
+        // If the body is damaged, the rows lack their headers. A session deals with the damage.
         let body = match needs_headers(&self.config) {
-            true => self.env.work.body(locator).await,
-            false => Some(Bytes::new()),
+            true => self.env.work.body(locator).await.unwrap_or_default(),
+            false => Bytes::new(),
         };
-        let Some(body) = body else { return true };
-        let results = self.results(&stored, &body, &claim.recipients);
-        if results.is_empty() {
-            return true;
-        }
-        settle(&self.env, term, vec![Report::of(locator, results)]).await
-    }
-
-    fn results(&self, stored: &Stored, body: &Bytes, recipients: &[u16]) -> Vec<RecipientResult> {
         let path = Path { dlv_type: "smtp", ..Path::default() };
         let attempt = Attempt {
             config: &self.config,
             settings: &self.settings,
-            stored,
-            body,
+            stored: &stored,
+            body: &body,
             path: &path,
             now: Timestamp::now(),
         };
-        let headers = needs_headers(&self.config).then(|| Headers::parse(body));
-        let open = stored.waiting.iter().filter(|w| recipients.contains(&w.recipient));
-        open.filter_map(|waiting| self.result(&attempt, headers.as_ref(), waiting)).collect()
+        let open = stored.waiting.iter().filter(|w| claim.recipients.contains(&w.recipient));
+        let pending = open.filter_map(|waiting| self.result(&stored, waiting)).collect();
+        settle_results(&self.env, term, Results::new(&attempt, pending)).await
     }
 
     /// None for a recipient that knows already, and can go nowhere else.
-    fn result(
-        &self,
-        attempt: &Attempt<'_>,
-        headers: Option<&Headers<'_>>,
-        waiting: &Waiting,
-    ) -> Option<RecipientResult> {
-        let stored = attempt.stored;
+    fn result<'a>(&self, stored: &Stored, waiting: &'a Waiting) -> Option<Pending<'a>> {
         let moved_to = self.other_queue(stored, waiting.recipient);
         let outcome = match &moved_to {
             Some(queue) => {
@@ -185,15 +171,16 @@ impl Strand {
             None if waiting.last.as_ref() == Some(&self.outcome) => return None,
             None => self.outcome.clone(),
         };
-        Some(RecipientResult {
+        let result = RecipientResult {
             recipient: waiting.recipient,
-            record: record::of(attempt, headers, waiting, &outcome),
+            record: None,
             outcome,
             // It stays due: the queue is what waits.
             next_due: waiting.due,
             counts_as_attempt: false,
             moved_to,
-        })
+        };
+        Some(Pending { result, row_for: Some(waiting), dsn: None })
     }
 
     /// Where a recipient can go on that came by a pool, or waits for a cold virtual MTA. Those that can

@@ -8,19 +8,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 
 use super::classify::{self, QueueFailure};
+use super::damaged;
 use super::environment::Environment;
 use super::outgoing;
 use super::record::{Attempt, Path};
 use super::report::{self, Tried};
-use super::session::settle;
+use super::results::Results;
+use super::session::{settle, settle_results};
 use crate::clock::Timestamp;
 use crate::config::{Config, DomainSettings};
 use crate::id::{GroupId, Locator, QueueName};
 use crate::message::{Class, Outcome, Outcomes, Status};
-use crate::queue::model::{Due, RecipientResult, Report, Stored, Waiting};
+use crate::queue::model::{BodyFault, Due, RecipientResult, Report, Stored, Waiting};
 
 const PAGE_ROWS: usize = 512;
 /// Messages that are worked on at the same time.
@@ -206,19 +209,8 @@ impl Sweep {
                 return Fate::Left;
             }
             Deed::Bounce { outcome, path, .. } => {
-                let Some(body) = self.env.work.body(first.locator).await else {
-                    return Fate::Left;
-                };
                 outgoing::readdress(&self.config, &self.queue.vmta, &mut stored.envelope);
-                let attempt = Attempt {
-                    config: &self.config,
-                    settings: &self.settings,
-                    stored: &stored,
-                    body: &body,
-                    path,
-                    now,
-                };
-                bounce(&attempt, &claim.recipients, outcome)
+                return self.bounce(term, &stored, &claim.recipients, outcome, path).await;
             }
             Deed::Move { to } => {
                 let is_free = stored.envelope.schedule.is_none();
@@ -235,8 +227,30 @@ impl Sweep {
                 vec![moves(&self.queue, first.locator, open(), next)]
             }
         };
-        let outcomes: Outcomes = reports.iter().map(Report::outcomes).sum();
-        if !settle(&self.env, term, reports).await {
+        if settle(&self.env, term, reports).await { Fate::Done } else { Fate::Left }
+    }
+
+    async fn bounce(
+        &self,
+        term: u64,
+        stored: &Stored,
+        recipients: &[u16],
+        outcome: &Outcome,
+        path: &Path,
+    ) -> Fate {
+        let (body, is_lost) = match self.env.work.body(stored.locator).await {
+            Some(body) => (body, false),
+            None if self.env.work.body_fault(stored.locator) == Some(BodyFault::Lost) => {
+                (Bytes::new(), true)
+            }
+            // It is finished, or the next sweep finds its body repaired.
+            None => return Fate::Left,
+        };
+        let (config, settings, now) = (&*self.config, &*self.settings, Timestamp::now());
+        let attempt = Attempt { config, settings, stored, body: &body, path, now };
+        let results = bounces(&attempt, recipients, outcome, is_lost);
+        let outcomes: Outcomes = results.remaining().map(RecipientResult::outcomes).sum();
+        if !settle_results(&self.env, term, results).await {
             return Fate::Left;
         }
         self.env.board.counters.count(&self.queue, outcomes);
@@ -289,8 +303,16 @@ pub(crate) fn turn(at: Locator, recipient: u16) -> usize {
     usize::try_from(turn % (1 << 31)).unwrap_or_default()
 }
 
-fn bounce(attempt: &Attempt<'_>, recipients: &[u16], outcome: &Outcome) -> Vec<Report> {
+fn bounces<'a>(
+    attempt: &Attempt<'a>,
+    recipients: &[u16],
+    outcome: &Outcome,
+    is_lost: bool,
+) -> Results<'a> {
     let open = attempt.stored.waiting.iter().filter(|w| recipients.contains(&w.recipient));
+    if is_lost {
+        return damaged::results(attempt, open, BodyFault::Lost);
+    }
     let tried =
         open.map(|waiting| Tried { waiting, outcome: outcome.clone(), counts: false }).collect();
     report::reports(attempt, tried, 0.0)

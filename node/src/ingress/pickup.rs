@@ -34,7 +34,7 @@ use super::submission::{Entrance, Reception};
 use crate::clock::{Instant, Timestamp, monotonic};
 use crate::config::settings::{Config, InboundChecks, Pickup, SourceSettings};
 use crate::id::MessageId;
-use crate::queue::model::{Pressure, Submission};
+use crate::queue::model::{Pressure, Submission, SubmitError};
 use crate::smtp::merge::{Batch, Posting, with_return_paths};
 
 /// Between looks at a directory without work.
@@ -292,7 +292,10 @@ impl Taker {
         let (id, recipients) = (submission.envelope.id, submission.envelope.recipients.len());
         let size_bytes = submission.envelope.size_bytes;
         let accepted = self.shared.inbox.submit_once(submission).await;
-        let accepted = accepted.map_err(|error| Trouble::All(error.to_string()))?;
+        let accepted = accepted.map_err(|error| match error {
+            SubmitError::TooLarge => Trouble::Bad(error.to_string()),
+            _ => Trouble::All(error.to_string()),
+        })?;
         let path = self.path(file);
         if accepted.repeated {
             info!("pickup: {} was stored before, as message {id}", path.display());

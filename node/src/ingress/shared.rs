@@ -310,6 +310,7 @@ impl Shared {
                 SubmitError::NoQuorum
                 | SubmitError::Busy
                 | SubmitError::Stopping
+                | SubmitError::TooLarge
                 | SubmitError::Failed(_),
             ) => None,
         };
@@ -360,5 +361,11 @@ pub(super) fn refusal(error: &SubmitError) -> Reply {
         SubmitError::Stopping => Reply::new(421, 3, 2, "server is shutting down"),
         SubmitError::Unknown => undecided(),
         SubmitError::Failed(_) => Reply::new(451, 3, 0, "message could not be stored"),
+        SubmitError::TooLarge => Reply::new(
+            552,
+            3,
+            4,
+            "too many recipients for the size of the logged headers and envelope",
+        ),
     }
 }

@@ -13,6 +13,7 @@ use super::aside;
 use super::checks::Findings;
 use super::forwarding::forward;
 use super::reports::{Reports, Way};
+use super::shared::refusal;
 use super::vmta::{self, Choice, Rounds};
 use crate::clock::Timestamp;
 use crate::config::aside::Aside;
@@ -20,13 +21,14 @@ use crate::config::selection::Letter;
 use crate::config::settings::{AddDate, Config, DsnReturn, SourceSettings};
 use crate::dns::exchangers::Exchangers;
 use crate::id::{DEFAULT_VMTA, MessageId, QueueName};
-use crate::message::headers::Headers;
+use crate::message::headers::{Headers, limit_logged};
 use crate::message::trace::{self, Protocol, ReceivedFacts};
 use crate::message::{
     Envelope, Notify, Origin, Recipient, Record, RecordType, RequireTls, Ret, Schedule, TlsInfo,
     auth_results, from_field,
 };
-use crate::queue::model::Submission;
+use crate::queue::codec::entry_size::MAX_ENTRY_BYTES;
+use crate::queue::model::{Submission, SubmitError};
 use crate::smtp::address::{Address, ReversePath};
 use crate::smtp::command::RcptTo;
 use crate::smtp::reply::Reply;
@@ -100,10 +102,11 @@ impl Reception<'_> {
         // Lists that choose a virtual MTA look at whom the sender named.
         forward(self.config, &mut incoming.recipients);
         let wanted = self.config.accounting_headers(RecordType::Receipt);
-        let shown: Vec<(String, String)> = wanted
+        let mut shown: Vec<(String, String)> = wanted
             .iter()
             .map(|name| (name.clone(), headers.get(name).unwrap_or_default()))
             .collect();
+        limit_logged(&mut shown);
         let section = self.section(&incoming, &headers);
         let body_offset = HEADROOM_BYTES + headers.body_offset();
         let reports = Reports::new(self.config, copies::named(&incoming), text);
@@ -121,6 +124,7 @@ impl Reception<'_> {
             prefixed(incoming.body, body_offset, &section)
         };
         envelope.size_bytes = body.len() as u64;
+        check_logged(&shown, envelope.recipients.len())?;
         let mut records = self.records(&envelope, &shown);
         records.extend(reported);
         // The rows of the reception have the queues that they would have been in.
@@ -395,6 +399,15 @@ impl Reception<'_> {
 fn header(text: &[u8]) -> Result<Headers<'_>, Reply> {
     let too_big = || Reply::new(552, 3, 4, "message header too big");
     Headers::within(text, MAX_HEADER_BYTES).ok_or_else(too_big)
+}
+
+/// Refuses a message before its `r` rows are built if their headers alone exceed an entry.
+fn check_logged(headers: &[(String, String)], recipients: usize) -> Result<(), Reply> {
+    let bytes: usize = headers.iter().map(|(_, value)| value.len()).sum();
+    if bytes.saturating_mul(recipients) > MAX_ENTRY_BYTES {
+        return Err(refusal(&SubmitError::TooLarge));
+    }
+    Ok(())
 }
 
 fn tls_info(tls: &Tls) -> TlsInfo {

@@ -60,7 +60,7 @@ pub struct Notice<'a> {
     pub envelope: &'a Envelope,
     /// Its recipients of this kind; at least one.
     pub reported: Vec<Reported<'a>>,
-    /// The message's bytes.
+    /// The message's bytes; empty if they cannot be read, and then nothing is returned.
     pub original: &'a [u8],
     /// Name of this host.
     pub host_name: &'a str,
@@ -222,6 +222,9 @@ fn mailbox(value: String) -> String {
 
 /// What the sender wrote at the top, for want of a part of its own.
 fn push_header_section(text: &mut String, original: &[u8]) {
+    if original.is_empty() {
+        return;
+    }
     let section = Headers::parse(original).section();
     let section = whole_lines(&section[..section.len().min(RETURNED_BYTES_MAX)]);
     put!(text, "\r\nThe header of your message:\r\n\r\n{}", String::from_utf8_lossy(section));
@@ -336,6 +339,9 @@ const fn action(reported: &Reported<'_>) -> &'static str {
 /// section. Only a failure returns the whole message (RFC 3461 4.3), and none of what needs TLS
 /// (RFC 8689 5).
 fn push_original(message: &mut Vec<u8>, notice: &Notice<'_>, boundary: &str) {
+    if notice.original.is_empty() {
+        return;
+    }
     let wish = notice.envelope.ret.unwrap_or(notice.default_return);
     let whole = wish == Ret::Full
         && notice.envelope.require_tls != RequireTls::Required

@@ -6,6 +6,21 @@ use std::ops::Range;
 /// Room for the fields of most messages.
 const USUAL_FIELDS: usize = 16;
 
+/// Bytes of header values in one accounting row.
+pub const MAX_LOGGED_BYTES: usize = 1 << 20;
+
+/// Cuts the header values of an accounting row to [`MAX_LOGGED_BYTES`] in all. If they exceed it,
+/// each keeps at most an equal share, so that a long value does not displace short ones.
+pub fn limit_logged(values: &mut [(String, String)]) {
+    if values.iter().map(|(_, value)| value.len()).sum::<usize>() <= MAX_LOGGED_BYTES {
+        return;
+    }
+    let share = MAX_LOGGED_BYTES / values.len();
+    for (_, value) in values {
+        value.truncate(value.floor_char_boundary(share));
+    }
+}
+
 /// One field, by its place in the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Field {
@@ -101,11 +116,13 @@ impl<'a> Headers<'a> {
         self.named(name).map(|field| field.value(self.message))
     }
 
-    /// Those of these fields that there are, with their values.
+    /// Those of these fields that there are, with their values, within [`MAX_LOGGED_BYTES`].
     #[must_use]
     pub fn values(&self, names: &[String]) -> Vec<(String, String)> {
         let value = |name: &String| Some((name.clone(), self.get(name)?));
-        names.iter().filter_map(value).collect()
+        let mut values: Vec<_> = names.iter().filter_map(value).collect();
+        limit_logged(&mut values);
+        values
     }
 
     /// How many fields have this name.
@@ -188,6 +205,18 @@ fn trim_end(name: &[u8]) -> &[u8] {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn logged_values_are_cut_only_beyond_the_limit_and_short_ones_stay() {
+        let names = ["To", "to", "X-Id"].map(str::to_owned);
+        let lengths = |chars: usize| {
+            let message = format!("To: {}\r\nX-Id: 7\r\n\r\n", "ä".repeat(chars));
+            let values = Headers::parse(message.as_bytes()).values(&names);
+            values.iter().map(|(_, value)| value.len()).collect::<Vec<_>>()
+        };
+        assert_eq!(lengths(200_000), [400_000, 400_000, 1]);
+        assert_eq!(lengths(400_000), [349_524, 349_524, 1]);
+    }
 
     const MESSAGE: &[u8] = b"Received: from a\r\n\tby b\r\nX-Job: spring \r\nSubject : hi\r\n\
         x-job: second\r\n\r\nbody: not a header\r\n";

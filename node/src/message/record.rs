@@ -159,6 +159,9 @@ pub struct Record {
     pub dlv_tls_policy: String,
     /// `dlvTlsGroup`.
     pub dlv_tls_group: String,
+    /// `possibleDuplicate`: an earlier attempt at this recipient had an unknown result. Set by the
+    /// queue when it applies the result.
+    pub possible_duplicate: bool,
     /// `header_X`: name as the configuration spells it without the prefix, and value. Only headers
     /// that some accounting file asks for.
     pub headers: Vec<(String, String)>,
@@ -223,6 +226,7 @@ impl Record {
             dlv_tls_verdict: String::new(),
             dlv_tls_policy: String::new(),
             dlv_tls_group: String::new(),
+            possible_duplicate: false,
             headers: Vec::new(),
             report: None,
         }

@@ -3,6 +3,7 @@
 //! Pure: an entry and the rows before it give the rows after it, on every replica the same. Rows
 //! that contradict each other are an error that stops the node; they are never mended silently.
 
+mod duplicates;
 mod operate;
 mod partition;
 mod report;
@@ -10,6 +11,8 @@ mod store;
 
 pub(crate) use partition::{PartitionMachine, live_bodies};
 
+#[cfg(test)]
+mod duplicates_test;
 #[cfg(test)]
 mod model_test;
 #[cfg(test)]

@@ -20,6 +20,8 @@ use crate::id::{GroupId, Locator};
 
 /// Rows read at a time.
 const PAGE: usize = 512;
+/// Their bytes.
+const PAGE_BYTES: usize = 4 << 20;
 /// Findings that are listed; the others are counted.
 const FINDINGS: usize = 200;
 
@@ -63,6 +65,8 @@ pub struct AuditFigures {
     pub due: u64,
     /// Recipients whose last attempt has no known result.
     pub unknown: u64,
+    /// Recipients that have ever had an attempt with an unknown result; counted from format 2 on.
+    pub possible_duplicates: u64,
     /// Accounting rows made.
     pub rows_made: u64,
     /// Accounting rows that the accounting group has and the partition dropped.
@@ -154,6 +158,7 @@ const fn figures(c: &proto::Counters) -> AuditFigures {
         held: 0,
         due: 0,
         unknown: 0,
+        possible_duplicates: c.possible_duplicates,
         rows_made: c.rows_made,
         rows_acknowledged: c.rows_acknowledged,
         rows_waiting: c.rows_made.saturating_sub(c.rows_acknowledged),
@@ -211,7 +216,7 @@ impl Work<'_> {
             if (self.source.expired)() {
                 return Err(Stop::Expired);
             }
-            let page = self.source.view.scan(table, &from, &end, PAGE)?;
+            let page = self.source.view.page(table, &from, &end, PAGE, PAGE_BYTES)?;
             for row in &page {
                 digest.update([table as u8]);
                 for part in [&row.key, &row.value] {

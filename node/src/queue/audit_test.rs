@@ -37,6 +37,7 @@ fn state() -> Memory {
             group: GROUP,
             index,
             term: 1,
+            format: 1,
             payload: proposal.payload,
             bodies: proposal.bodies,
         };

@@ -3,6 +3,7 @@
 //! Encoding cannot fail. Decoding refuses what this version could not have written.
 
 mod dkim;
+pub mod entry_size;
 mod origin;
 mod record;
 mod switches;
@@ -24,8 +25,12 @@ use crate::message::{
 };
 use crate::smtp::address::{Address, ReversePath};
 
+pub(crate) use record::flag_possible_duplicate;
 pub use record::{encode_record, read_record, record};
 pub use switches::{read_switch_change, read_switches, switch_change, switches};
+
+/// From this format on, possible duplicates are counted and flagged in accounting rows.
+pub const DUPLICATES_FORMAT: u32 = 2;
 
 /// A value that this version cannot have written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -365,9 +370,13 @@ pub fn read_waiting(recipient: u16, row: proto::RecipientRow) -> Result<Waiting>
             node: NodeId(unknown.node_id),
             term: unknown.term,
             at: Timestamp(unknown.at),
+            count: row.unknown_attempts,
         }),
     })
 }
+
+#[cfg(test)]
+mod entry_size_test;
 
 #[cfg(test)]
 mod tests {

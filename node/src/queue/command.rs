@@ -9,6 +9,7 @@ use prost::Message;
 
 use super::cluster::Change;
 use super::codec;
+use super::codec::entry_size::MAX_ENTRY_BYTES;
 use super::model::{FinalDot, Operation, OutboxPosition, Report, Submission};
 use super::store::entry::Proposal;
 use super::switch::SwitchChange;
@@ -62,6 +63,12 @@ impl Draft {
     /// What goes to another node: the command, and the bytes beside it.
     pub(crate) fn parts(&self) -> (&proto::Command, &[Bytes]) {
         (&self.command, &self.bodies)
+    }
+
+    /// Can an entry with this command be replicated and applied? The rows of an entry are numbered
+    /// with 16 bits.
+    pub(crate) const fn fits_an_entry(&self) -> bool {
+        self.size_bytes <= MAX_ENTRY_BYTES && self.rows < u16::MAX as usize
     }
 
     /// The same, only in this term.

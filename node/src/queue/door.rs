@@ -51,6 +51,9 @@ pub enum ReportError {
     /// The node is stopping, or the store failed.
     #[error("stopping")]
     Stopping,
+    /// The entry would exceed [`super::codec::entry_size::MAX_ENTRY_BYTES`]; nothing was stored.
+    #[error("too large to replicate")]
+    TooLarge,
 }
 
 /// The way out, for delivery.
@@ -129,6 +132,10 @@ pub trait Work: Send + Sync + 'static {
         report: &'a Report,
     ) -> BoxFuture<'a, Result<(), ReportError>>;
 
+    /// Holds the recipients of `report` until an operator releases them, and records its results,
+    /// which are deferrals without rows or mail, as the reason.
+    fn hold<'a>(&'a self, term: u64, report: &'a Report) -> BoxFuture<'a, Result<(), ReportError>>;
+
     /// Records rows that belong to no message (`tq`).
     fn record(
         &self,
@@ -154,7 +161,8 @@ pub trait Outbox: Send + Sync + 'static {
     /// Waits until some outbox has rows that were not there before.
     fn changed(&self) -> BoxFuture<'_, ()>;
 
-    /// Rows after `after`, in order, at most `limit`.
+    /// Rows after `after`, in order, at most `limit`. The page may end earlier, with the row that
+    /// makes it 256 KiB long.
     fn rows(
         &self,
         group: GroupId,
@@ -258,7 +266,7 @@ pub trait Examine: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// Remembers what is between final dot and report, for delivery. Both methods take microseconds.
+/// Remembers what is between final dot and report, for delivery. All methods take microseconds.
 pub trait Doubts: Send + Sync + 'static {
     /// The final dot comes next.
     fn begin(&self, dot: FinalDot) -> Ticket;
@@ -266,12 +274,19 @@ pub trait Doubts: Send + Sync + 'static {
     /// The report is committed, or there is nothing to report. When it is not `known` whether the
     /// server has the message, that is noted with its recipients.
     fn end(&self, ticket: Ticket, known: bool);
+
+    /// May this node, as the leader in `term`, still be about to mark an earlier attempt at
+    /// `message` as unknown?
+    fn awaits_mark(&self, _message: Locator, _term: u64) -> bool {
+        false
+    }
 }
 
 /// Notes attempts whose results are not known.
 pub trait MarkUnknown: Send + Sync + 'static {
     /// Marks the recipients of `dots`, all in `group`, that `node` sent to. A recipient that was
-    /// reported since is left alone. Gives how many were marked; resolves when it is applied.
+    /// reported since is left alone, but counts if a later leader finished it. Gives how many were
+    /// marked or counted; resolves when it is applied.
     fn mark_unknown(
         &self,
         node: NodeId,

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use futures_util::future::BoxFuture;
 
+use super::codec::DUPLICATES_FORMAT;
 use super::command::Draft;
 use super::door::{MarkUnknown, ReportError};
 use super::local::Queue;
@@ -33,6 +34,12 @@ impl MarkUnknown for Queue {
                     changed += count;
                     self.index.unknown.fetch_add(count, Ordering::Relaxed);
                 }
+            }
+            if changed > 0 && self.format() < DUPLICATES_FORMAT {
+                tracing::warn!(
+                    "the accounting field possibleDuplicate and the count of mtactl audit need \
+                     cluster level {DUPLICATES_FORMAT}: mtactl cluster upgrade"
+                );
             }
             Ok(changed)
         })

@@ -20,7 +20,7 @@ use super::proposer::{Failure, Told, When};
 use crate::clock;
 use crate::id::{GroupId, MessageId};
 
-/// Recipients of one message. A report on all of them fits into one entry.
+/// Recipients of one message.
 const MAX_RECIPIENTS: usize = 50_000;
 /// Pieces of one body on their way at a time.
 const PIECES_IN_FLIGHT: usize = 4;
@@ -105,11 +105,16 @@ impl Queue {
         maybe_at: Option<GroupId>,
     ) -> Result<Accepted, SubmitError> {
         let count = submission.envelope.recipients.len();
-        if count == 0 || count > MAX_RECIPIENTS {
+        if count == 0 {
             return Err(SubmitError::Failed(format!("a message with {count} recipients")));
         }
+        if count > MAX_RECIPIENTS {
+            return Err(SubmitError::TooLarge);
+        }
         let id = submission.envelope.id;
-        let room = self.room.take(submission.body.len());
+        let logged = submission.records.iter().flat_map(|record| &record.headers);
+        let logged_bytes: usize = logged.map(|(_, value)| value.len()).sum();
+        let room = self.room.take(submission.body.len() + logged_bytes);
         let in_doubt = || self.uncertain.group_of(id).is_some();
         let _room = room.ok_or_else(|| not_now(SubmitError::Busy, in_doubt()))?;
         let mut guard = Guard { uncertain: self.uncertain.clone(), id, group: None };
@@ -189,6 +194,7 @@ impl Queue {
                 Ok(told) => return accepted(told),
                 Err(Failure::Busy) => return Err(not_now(SubmitError::Busy, in_doubt)),
                 Err(Failure::Stopping) => return Err(not_now(SubmitError::Stopping, in_doubt)),
+                Err(Failure::TooLarge) => return Err(not_now(SubmitError::TooLarge, in_doubt)),
                 Err(Failure::Unknown) => {}
                 Err(Failure::NotLeader) if clock::monotonic() < until => {}
                 Err(Failure::NotLeader) if maybe_at.is_some() => return Err(SubmitError::Unknown),
@@ -210,7 +216,7 @@ impl Queue {
         let pieces = pieces.map_err(|failure| match failure {
             // Pieces alone are no message.
             Failure::Unknown | Failure::NotLeader => Failure::NotLeader,
-            Failure::Busy | Failure::Stopping => failure,
+            Failure::Busy | Failure::Stopping | Failure::TooLarge => failure,
         })?;
         let has_pieces = pieces.is_some();
         let first = pieces.as_ref().and_then(|pieces| pieces.first());

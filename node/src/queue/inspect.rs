@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
+use super::codec::entry_size::{ITEM_OVERHEAD_BYTES, record_bytes, runs};
 use super::command::Draft;
 use super::door::{Inspect, Located, ReportError, Work};
 use super::local::Queue;
@@ -194,7 +195,9 @@ fn split(operation: Operation) -> Vec<(GroupId, Operation)> {
     }
     let mut parts = Vec::new();
     for (group, targets) in groups {
-        parts.extend(targets.chunks(TARGETS).map(|part| (group, make(part.to_vec()))));
+        let size =
+            |target: &Target| target.record.as_ref().map_or(ITEM_OVERHEAD_BYTES, record_bytes);
+        parts.extend(runs(targets, TARGETS, size).into_iter().map(|part| (group, make(part))));
     }
     parts
 }

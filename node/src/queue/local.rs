@@ -381,7 +381,7 @@ impl Queue {
                 Err(Failure::NotLeader) => true,
                 // The first one may be committed: only the state knows which of the two counts.
                 Err(Failure::Unknown) => draft.is_repeatable(),
-                Ok(_) | Err(Failure::Busy | Failure::Stopping) => false,
+                Ok(_) | Err(Failure::Busy | Failure::Stopping | Failure::TooLarge) => false,
             };
             if !again || clock::monotonic() >= until {
                 return told;

@@ -78,6 +78,19 @@ pub trait View {
         to: &[u8],
         limit: usize,
     ) -> Result<Vec<Row>, MachineError>;
+
+    /// Like [`View::scan`], for tables with long rows: a view on the store ends the page with the
+    /// row at which keys and values reach `max_bytes`. A view in memory need not.
+    fn page(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+        _max_bytes: usize,
+    ) -> Result<Vec<Row>, MachineError> {
+        self.scan(table, from, to, limit)
+    }
 }
 
 /// The state of a group as a machine changes it. Nothing is written before the batch ends.
@@ -117,6 +130,8 @@ pub struct Committed {
     pub index: u64,
     /// Term of the leader that proposed it.
     pub term: u64,
+    /// The format of the payload. A machine writes what is new in a format only for such entries.
+    pub format: u32,
     /// What was proposed.
     pub payload: Bytes,
     /// The body parts that came with it.

@@ -30,7 +30,7 @@ pub struct Accepted {
     pub repeated: bool,
 }
 
-/// Why a message was not accepted. All of these are temporary for the client.
+/// Why a message was not accepted. All but `TooLarge` are temporary for the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
     /// No leader, or no majority: nothing was stored.
@@ -48,6 +48,9 @@ pub enum SubmitError {
     /// The store failed; the node is about to stop.
     #[error("store failed: {0}")]
     Failed(String),
+    /// Its envelope and accounting rows do not fit into one entry; nothing was stored.
+    #[error("recipients and accounting rows of the message are too large to store")]
+    TooLarge,
 }
 
 /// How full the store is; ingress answers `452` on anything but `Normal`.
@@ -144,6 +147,8 @@ pub struct UnknownAttempt {
     pub term: u64,
     /// When it sent the final dot.
     pub at: Timestamp,
+    /// How many such attempts the recipient has had; 0 at cluster level 1, which keeps no count.
+    pub count: u32,
 }
 
 /// A transaction at its final dot: from here until the report is committed, only its sender knows
@@ -215,14 +220,7 @@ impl Report {
     /// What became of the recipients. Who was moved, or only has to wait longer, was not refused.
     #[must_use]
     pub fn outcomes(&self) -> Outcomes {
-        let outcome = |result: &RecipientResult| match result.outcome.class {
-            Class::Delivered => Outcomes { delivered: 1, ..Outcomes::default() },
-            Class::Bounced => Outcomes { bounced: 1, ..Outcomes::default() },
-            Class::Deferred => {
-                Outcomes { deferred: u64::from(result.counts_as_attempt), ..Outcomes::default() }
-            }
-        };
-        self.results.iter().map(outcome).sum()
+        self.results.iter().map(RecipientResult::outcomes).sum()
     }
 
     /// The mail that is stored with the results.
@@ -253,6 +251,20 @@ pub struct RecipientResult {
     pub moved_to: Option<QueueName>,
     /// The accounting row (`d`, `b`, `t`) as `codec` writes it, when some accounting file wants one.
     pub record: Option<Bytes>,
+}
+
+impl RecipientResult {
+    /// What became of the recipient, as [`Report::outcomes`] counts it.
+    #[must_use]
+    pub fn outcomes(&self) -> Outcomes {
+        match self.outcome.class {
+            Class::Delivered => Outcomes { delivered: 1, ..Outcomes::default() },
+            Class::Bounced => Outcomes { bounced: 1, ..Outcomes::default() },
+            Class::Deferred => {
+                Outcomes { deferred: u64::from(self.counts_as_attempt), ..Outcomes::default() }
+            }
+        }
+    }
 }
 
 /// What an operator asks of the queue. Takes effect through the log, on all replicas.

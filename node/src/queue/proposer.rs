@@ -48,6 +48,8 @@ pub(crate) enum Failure {
     Unknown,
     /// The proposer has stopped; nothing was stored.
     Stopping,
+    /// The command does not fit into an entry; nothing was stored.
+    TooLarge,
 }
 
 /// When a command is answered.
@@ -117,6 +119,7 @@ impl Proposer {
         draft: Draft,
         when: When,
     ) -> Result<oneshot::Receiver<Result<Told, Failure>>, Failure> {
+        check_size(&draft)?;
         let bytes = self.bytes.clone().try_acquire_many_owned(kib(&draft));
         let bytes = bytes.map_err(|_| Failure::Busy)?;
         let (tx, rx) = oneshot::channel();
@@ -133,6 +136,7 @@ impl Proposer {
 
     /// Queues a command when there is room, and waits for its answer.
     pub(crate) async fn propose(&self, draft: Draft, when: When) -> Result<Told, Failure> {
+        check_size(&draft)?;
         let bytes = self.bytes.clone().acquire_many_owned(kib(&draft)).await;
         let bytes = bytes.map_err(|_| Failure::Stopping)?;
         let (tx, rx) = oneshot::channel();
@@ -147,6 +151,18 @@ impl Proposer {
         // Closed only if the task has panicked.
         let _ = self.idle.acquire().await;
     }
+}
+
+/// The last guard before the log: an entry that peers refuse would block its group.
+pub(super) fn check_size(draft: &Draft) -> Result<(), Failure> {
+    if draft.fits_an_entry() {
+        return Ok(());
+    }
+    let Draft { size_bytes, rows, .. } = draft;
+    tracing::warn!(
+        "refused a command of {size_bytes} bytes and {rows} rows: too large to replicate"
+    );
+    Err(Failure::TooLarge)
 }
 
 fn kib(draft: &Draft) -> u32 {

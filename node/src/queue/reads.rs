@@ -5,6 +5,7 @@ use convoy_proto::storage as proto;
 use prost::Message;
 
 use super::codec;
+use super::codec::entry_size::OUTBOX_PAGE_BYTES;
 use super::machine::{MachineError, Row, Table, View};
 use super::model::BodyFault;
 use super::model::{Due, Oldest, OutboxPosition, OutboxRow, Stored, Waiting, Whole};
@@ -255,7 +256,8 @@ impl<'a> State<'a> {
             Some(acknowledged) => acknowledged.max(rows::outbox_after(after)),
             None => rows::outbox_after(after),
         };
-        let found = self.view.scan(Table::Outbox, &from, &rows::outbox_end(), limit)?;
+        let found =
+            self.view.page(Table::Outbox, &from, &rows::outbox_end(), limit, OUTBOX_PAGE_BYTES)?;
         let mut out = Vec::with_capacity(found.len());
         for row in found {
             let at = rows::read_outbox(&row.key).ok_or_else(|| broken("the outbox"))?;

@@ -19,7 +19,7 @@ use super::format::{FORMAT, FORMATS};
 use super::leaders;
 use super::local::{Member, Queue};
 use super::machine::{Answer, BodyPart};
-use super::proposer::{Failure, Told, When};
+use super::proposer::{Failure, Told, When, check_size};
 use super::raft::{MESSAGE_BYTES, RaftService, is_unheard};
 use crate::id::{GroupId, Locator, NodeId};
 
@@ -39,6 +39,7 @@ impl Queue {
         draft: &Draft,
         when: When,
     ) -> Result<Told, Failure> {
+        check_size(draft)?;
         // Nobody was asked, so nothing is stored.
         let channel = self.peers.channel(node).map_err(|_| Failure::NotLeader)?;
         let mut client = PeerClient::new(channel).max_encoding_message_size(MESSAGE_BYTES);
@@ -158,7 +159,8 @@ fn reply(told: Result<Told, Failure>) -> peer::ProposeReply {
         }),
         Err(failure) => Kind::Failure(
             match failure {
-                Failure::Busy => peer::Failure::Busy,
+                // Only older nodes forward a command that is too large; they know no such failure.
+                Failure::Busy | Failure::TooLarge => peer::Failure::Busy,
                 Failure::NotLeader => peer::Failure::NotLeader,
                 Failure::Unknown => peer::Failure::Unknown,
                 Failure::Stopping => peer::Failure::Stopping,
@@ -291,7 +293,7 @@ async fn read_command(
     let wrong = |what: &str| Status::invalid_argument(format!("a command {what}"));
     let first = requests.message().await?.and_then(|request| request.part);
     let Some(Part::Head(head)) = first else { return Err(wrong("without a head")) };
-    let total: u64 = head.body_sizes.iter().sum();
+    let total = head.body_sizes.iter().fold(0, |sum: u64, size| sum.saturating_add(*size));
     if total > BODIES_BYTES {
         return Err(wrong("with bodies that are too long"));
     }

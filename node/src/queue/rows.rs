@@ -14,6 +14,8 @@
 //! | State | `a` | position of the outbox's last acknowledgement |
 //! | State | `u`, index, part | `ChunkRow`: a piece of a body that no message has claimed |
 //! | State | `h`, index, part | nothing: a piece that a live message of a later entry needs |
+//! | State | `f`, index, slot, recipient | `Tombstone` of a finished recipient (format 2) |
+//! | State | `g`, number | the key of the tombstone at this place of their ring (format 2) |
 
 use crate::clock::Timestamp;
 use crate::id::{GroupId, Locator, QueueName};
@@ -24,6 +26,8 @@ pub(crate) const COUNTERS: &[u8] = b"c";
 pub(crate) const ACKNOWLEDGED: &[u8] = b"a";
 pub(crate) const UNCLAIMED: u8 = b'u';
 pub(crate) const HELD: u8 = b'h';
+const TOMBSTONE: u8 = b'f';
+const TOMBSTONE_PLACE: u8 = b'g';
 const TOKEN_BY_ID: u8 = b'i';
 const TOKEN_BY_TIME: u8 = b't';
 const OPEN_BY_ID: u8 = b'm';
@@ -73,6 +77,16 @@ pub(crate) fn read_message(group: GroupId, key: &[u8]) -> Option<Locator> {
 /// An open recipient.
 pub(crate) fn recipient(at: Locator, number: u16) -> Vec<u8> {
     [place(at.index, at.slot).as_slice(), &number.to_be_bytes()].concat()
+}
+
+/// The tombstone of a finished recipient.
+pub(crate) fn tombstone(at: Locator, number: u16) -> Vec<u8> {
+    [&[TOMBSTONE], recipient(at, number).as_slice()].concat()
+}
+
+/// A place in the ring of tombstones.
+pub(crate) fn tombstone_place(number: u64) -> Vec<u8> {
+    [[TOMBSTONE_PLACE].as_slice(), &number.to_be_bytes()].concat()
 }
 
 /// All open recipients of a message: first key and first key after them.

@@ -263,7 +263,14 @@ impl<'a> Replica<'a> {
         let payload = packing::unpack(&proposal.payload)
             .map_err(|damaged| MachineError::Inconsistent(damaged.to_string()))?;
         let bodies = proposal.bodies.clone();
-        Ok(Some(Committed { group: self.group, index, term: id.term, payload, bodies }))
+        Ok(Some(Committed {
+            group: self.group,
+            index,
+            term: id.term,
+            format: proposal.format,
+            payload,
+            bodies,
+        }))
     }
 
     /// Declares the state applied up to `applied`, keeps the log after that with blank entries in its

@@ -8,12 +8,14 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::cluster::Cluster;
-use super::command::Draft;
+use super::codec::entry_size::{self, MAX_ENTRY_BYTES};
+use super::command::{Draft, ENTRY_ROWS};
 use super::door::{Outbox, Propose, ReportError, Work};
 use super::local::Queue;
 use super::machine::MachineError;
 use super::model::{
-    BodyFault, Due, OutboxPosition, OutboxRow, Report, Stored, Submission, Switches, Wake, Whole,
+    BodyFault, Due, Operation, OutboxPosition, OutboxRow, Report, Stored, Submission, Switches,
+    Target, Wake, Whole,
 };
 use super::proposer::{Failure, When};
 use super::raft::group::ProposeError;
@@ -24,12 +26,13 @@ use crate::id::{GroupId, Locator, QueueName};
 use crate::message::Record;
 use crate::queue::model::Start;
 
-/// A report or operation knows only two failures: another node is responsible now, or this node
-/// stops. In doubt the next leader finds out.
+/// A report or operation fails because another node is responsible now, this node stops, or it is
+/// too large. In doubt the next leader finds out.
 pub(super) const fn report_error(failure: Failure) -> ReportError {
     match failure {
         Failure::NotLeader | Failure::Unknown | Failure::Busy => ReportError::LostLeadership,
         Failure::Stopping => ReportError::Stopping,
+        Failure::TooLarge => ReportError::TooLarge,
     }
 }
 
@@ -177,14 +180,32 @@ impl Work for Queue {
         })
     }
 
+    fn hold<'a>(&'a self, term: u64, report: &'a Report) -> BoxFuture<'a, Result<(), ReportError>> {
+        Box::pin(async move {
+            let locator = report.locator;
+            let target = |recipient| Target { locator, recipient, record: None };
+            let targets = report.results.iter().map(|result| target(result.recipient)).collect();
+            // The hold comes first: if only that is committed, the message is not sent again.
+            let hold = Draft::operation(&Operation::Hold { targets, held: true });
+            for draft in [hold, Draft::report(report, None)] {
+                let told = self.propose(locator.group, draft.in_term(term), When::Applied).await;
+                told.map_err(report_error)?;
+            }
+            Ok(())
+        })
+    }
+
     fn record(
         &self,
         group: GroupId,
         records: Vec<Record>,
     ) -> BoxFuture<'_, Result<(), ReportError>> {
         Box::pin(async move {
-            let told = self.propose(group, Draft::records(&records), When::Committed).await;
-            told.map(drop).map_err(report_error)
+            for part in entry_size::runs(records, ENTRY_ROWS, entry_size::record_bytes) {
+                let told = self.propose(group, Draft::records(&part), When::Committed).await;
+                told.map_err(report_error)?;
+            }
+            Ok(())
         })
     }
 
@@ -236,6 +257,13 @@ impl Propose for Queue {
         Box::pin(async move {
             if self.stopping.load(Ordering::Acquire) {
                 return Err(ReportError::Stopping);
+            }
+            if payload.len() > MAX_ENTRY_BYTES {
+                let bytes = payload.len();
+                tracing::error!(
+                    "refused an entry of {bytes} bytes for {group}: too large to replicate"
+                );
+                return Err(ReportError::TooLarge);
             }
             let member = self.members.get(&group).ok_or(ReportError::LostLeadership)?;
             let error = |error| match error {

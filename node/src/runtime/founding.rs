@@ -82,6 +82,7 @@ pub(super) fn unavailable(error: ReportError) -> Refusal {
              nodes answers, or another one is about to lead (mtactl cluster status)"
             .to_owned(),
         ReportError::Stopping => "mtad is stopping".to_owned(),
+        ReportError::TooLarge => "the change is too large to replicate".to_owned(),
     })
 }
 

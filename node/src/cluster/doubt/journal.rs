@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::record;
+use crate::id::{GroupId, Locator};
 use crate::queue::door::{Doubts, Ticket};
 use crate::queue::model::FinalDot;
 
@@ -45,6 +46,8 @@ struct State {
     /// Of those that are open: will never be reported, since this node lost its right to.
     doubtful: BTreeSet<u64>,
     changes: Changes,
+    /// By partition, the term in which this node has marked what earlier leaders left open.
+    taken_over: BTreeMap<GroupId, u64>,
     /// A failure is told once.
     failed: bool,
 }
@@ -105,6 +108,7 @@ impl Journal {
             open,
             doubtful,
             changes: Changes::default(),
+            taken_over: BTreeMap::new(),
             failed: false,
         };
         Ok(Self { state: Mutex::new(state), changed: Notify::new(), doubted: Notify::new() })
@@ -115,6 +119,11 @@ impl Journal {
         let state = self.state.lock();
         let dot = |ticket: &u64| Some((Ticket(*ticket), state.open.get(ticket)?.clone()));
         state.doubtful.iter().filter_map(dot).collect()
+    }
+
+    /// What earlier leaders of `group` left open is marked.
+    pub(super) fn took_over(&self, group: GroupId, term: u64) {
+        self.state.lock().taken_over.insert(group, term);
     }
 
     /// Waits until there may be new ones.
@@ -183,6 +192,14 @@ impl Doubts for Journal {
         }
         drop(state);
         self.changed.notify_one();
+    }
+
+    fn awaits_mark(&self, message: Locator, term: u64) -> bool {
+        let state = self.state.lock();
+        let is_of_message =
+            |ticket| state.open.get(ticket).is_some_and(|dot| dot.locator == message);
+        state.taken_over.get(&message.group).is_none_or(|marked| *marked < term)
+            || state.doubtful.iter().any(is_of_message)
     }
 }
 
@@ -279,6 +296,23 @@ mod tests {
         assert_eq!(journal.doubtful().len(), 1);
         journal.end(ticket, true);
         assert_eq!((journal.doubtful(), open_now(&journal)), (vec![], vec![]));
+    }
+
+    #[test]
+    fn a_result_waits_for_the_takeover_and_for_marks_on_its_own_message() {
+        let directory = tempfile::tempdir().unwrap();
+        let journal = Journal::open(&directory.path().join("in-doubt")).unwrap();
+        let (one, other) = (dot(2, 1, &[(0, 0)]), dot(2, 2, &[(0, 0)]).locator);
+        let at = one.locator;
+        assert!(journal.awaits_mark(at, 8));
+        journal.took_over(at.group, 8);
+        assert!(!journal.awaits_mark(at, 8) && journal.awaits_mark(at, 9));
+        let ticket = journal.begin(one);
+        assert!(!journal.awaits_mark(at, 8), "its own attempt is no reason to wait");
+        journal.end(ticket, false);
+        assert!(journal.awaits_mark(at, 8) && !journal.awaits_mark(other, 8));
+        journal.end(ticket, true);
+        assert!(!journal.awaits_mark(at, 8));
     }
 
     #[test]

@@ -11,8 +11,8 @@ use crate::queue::model::FinalDot;
 
 /// Between tries while a partition has no leader.
 const AGAIN: Duration = Duration::from_millis(250);
-/// Between looks at what this node leads. Marks are best put before the first attempt of a new
-/// leader ends.
+/// Between looks at what this node leads. The first results of a new leader wait for its
+/// marks.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// Marks what this node itself will not report any more.
@@ -53,13 +53,14 @@ fn told(count: u64, node: NodeId, group: GroupId) {
     if count > 0 {
         tracing::warn!(
             "{count} recipient(s) in {group} may have been sent by {node}, which did not tell the \
-             result; they will be sent again: mtactl list --unknown"
+             result; they may get the message twice: mtactl list --unknown, mtactl audit"
         );
     }
 }
 
 /// Marks what earlier leaders had open when this node begins to lead their partitions.
 pub(super) async fn taken_over(
+    journal: Arc<Journal>,
     foreign: Arc<Foreign>,
     mark: Arc<dyn MarkUnknown>,
     work: Arc<dyn Work>,
@@ -74,6 +75,7 @@ pub(super) async fn taken_over(
                 && mark_left(&foreign, mark.as_ref(), group, term).await
             {
                 done.insert(group, term);
+                journal.took_over(group, term);
             }
         }
     }

@@ -9,7 +9,8 @@
 //!   leadership, of others when this node begins to lead what they led.
 //!
 //! Best effort by design: the file is not synced, and what a node told last may be lost with it. A
-//! mark that is missing hides a duplicate from `list --unknown` and does no other harm.
+//! mark that is missing hides a duplicate from `list --unknown`, accounting and `audit`, and
+//! does no other harm.
 
 #[cfg(test)]
 mod doubt_test;
@@ -53,7 +54,7 @@ pub fn start(
 ) -> Vec<JoinHandle<()>> {
     let Surroundings { mark, work, meta, peers } = around;
     let own = marker::own(Arc::clone(journal), Arc::clone(&mark), meta.me());
-    let taken_over = marker::taken_over(Arc::clone(foreign), mark, work);
+    let taken_over = marker::taken_over(Arc::clone(journal), Arc::clone(foreign), mark, work);
     vec![
         tokio::spawn(own),
         tokio::spawn(taken_over),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use prost::Message as _;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::{debug, warn};
 
@@ -16,6 +17,7 @@ use crate::queue::cluster::tls::{
     Days, TlsDay, TlsFailure, TlsPolicyCounts, TlsPolicyKind, add, day_of,
 };
 use crate::queue::cluster::{Change, Changed};
+use crate::queue::codec::entry_size::SPLIT_BYTES;
 use crate::queue::door::Meta;
 use crate::tls::report::{Outcome, PolicyUsed, TlsEvent, TlsReports};
 
@@ -114,8 +116,16 @@ impl Counter {
 
     fn take(&self) -> Vec<TlsDay> {
         let mut days = self.days.lock();
-        let first = std::iter::from_fn(|| days.pop_first().map(|(_, day)| day));
-        first.take(BATCH).collect()
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        // A day holds the text of its domain's policies, which may be long.
+        while batch.len() < BATCH
+            && bytes < SPLIT_BYTES
+            && let Some((_, day)) = days.pop_first()
+        {
+            bytes += day.encoded_len();
+            batch.push(day);
+        }
+        batch
     }
 }
 

@@ -20,6 +20,7 @@ mod prepare;
 mod reach;
 mod recording;
 mod refuse;
+mod results;
 mod rollup;
 mod sender;
 mod settle;
@@ -59,7 +60,7 @@ use supply::{Given, Supply};
 use transfer::{After, Transferred};
 
 pub(crate) use file::Writers;
-pub(crate) use settle::settle;
+pub(crate) use settle::{LargeReports, settle, settle_results, until_recorded};
 
 /// Handshakes that take longer have failed.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);

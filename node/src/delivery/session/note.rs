@@ -4,14 +4,14 @@ use super::Spec;
 use super::prepare::Loaded;
 use crate::clock::Timestamp;
 use crate::delivery::board::{EventKind, RECIPIENT_EVENTS_MAX};
+use crate::delivery::results::Results;
 use crate::message::{Class, Envelope, Outcome};
-use crate::queue::model::{RecipientResult, Report};
 
 /// Recipients that were not delivered are events of their queue. One of a message is enough, unless
 /// `track-recipient-events` asks for them.
-pub(super) fn refusals(spec: &Spec, reports: &[Report], loaded: &Loaded) {
+pub(super) fn refusals(spec: &Spec, results: &Results<'_>, loaded: &Loaded) {
     let most = if spec.settings.events.tracks_recipients { RECIPIENT_EVENTS_MAX } else { 1 };
-    let refused = results(reports).filter(|result| result.outcome.class != Class::Delivered);
+    let refused = results.remaining().filter(|result| result.outcome.class != Class::Delivered);
     for result in refused.take(most) {
         let recipient = &loaded.stored.envelope.recipients[usize::from(result.recipient)];
         let Outcome { reply, reason, .. } = &result.outcome;
@@ -22,24 +22,20 @@ pub(super) fn refusals(spec: &Spec, reports: &[Report], loaded: &Loaded) {
 }
 
 /// The line for `log-messages`.
-pub(super) fn line(spec: &Spec, reports: &[Report], loaded: &Loaded) -> String {
+pub(super) fn line(spec: &Spec, results: &Results<'_>, loaded: &Loaded) -> String {
     let Envelope { id, sender, recipients, size_bytes, .. } = &loaded.stored.envelope;
-    let first = results(reports).next().map(|result| usize::from(result.recipient));
+    let first = results.remaining().next().map(|result| usize::from(result.recipient));
     let first = first.and_then(|first| recipients.get(first)).map(|to| to.address.to_string());
-    let others = match results(reports).count().saturating_sub(1) {
+    let others = match results.remaining().count().saturating_sub(1) {
         0 => String::new(),
         others => format!(" and {others} more"),
     };
-    let outcomes = summary(results(reports).map(|result| result.outcome.class));
+    let outcomes = summary(results.remaining().map(|result| result.outcome.class));
     let to = first.unwrap_or_default();
     format!(
         "{}: message {id} of {size_bytes} bytes from <{sender}> to <{to}>{others}: {outcomes}",
         spec.queue
     )
-}
-
-fn results(reports: &[Report]) -> impl Iterator<Item = &RecipientResult> {
-    reports.iter().flat_map(|report| &report.results)
 }
 
 /// How many recipients ended how.

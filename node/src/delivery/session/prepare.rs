@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::open::{Link, Purpose};
+use super::results::report_fault;
 use super::transfer::{After, Transferred, is_disabled};
 use super::{Spec, aside, elsewhere, rollup, sender};
 use crate::clock::Timestamp;
@@ -13,6 +14,7 @@ use crate::config::{Config, DomainSettings};
 use crate::delivery::board::EventKind;
 use crate::delivery::bodies::SHORT_BYTES;
 use crate::delivery::feed::Batch;
+use crate::delivery::hold;
 use crate::delivery::limits::Stage;
 use crate::delivery::message::BatchEnd;
 use crate::delivery::outgoing::{self, Section};
@@ -21,7 +23,7 @@ use crate::delivery::trace::{About, Dialogue};
 use crate::delivery::under_way::Transaction as UnderWay;
 use crate::id::Locator;
 use crate::message::RequireTls;
-use crate::queue::model::{Stored, Waiting, Whole};
+use crate::queue::model::{BodyFault, Stored, Waiting, Whole};
 use crate::queue::pattern::Held;
 use crate::smtp::client::{Rcpt, Transaction};
 use crate::tls::policy::Situation;
@@ -52,6 +54,10 @@ impl Loaded {
         self.stored.envelope.size_bytes > SHORT_BYTES
     }
 
+    fn has_unknown(&self) -> bool {
+        self.waiting.iter().any(|waiting| waiting.unknown.is_some())
+    }
+
     /// The message as it is sent, without signatures, in two pieces. The first one is whole lines, and
     /// mostly empty.
     pub(super) fn pieces(&self) -> (Bytes, Bytes) {
@@ -66,19 +72,43 @@ impl Loaded {
 /// when no room for a long message comes in time.
 pub(super) async fn load(spec: &Spec, batch: &Batch) -> Result<Loaded, BatchEnd> {
     let locator = batch.claim.locator;
-    let (stored, body) = match at_once(spec, locator).await? {
-        Whole { stored, body: Some(body) } => (stored, body),
-        Whole { stored, body: None } => {
+    let Whole { stored, body } = match at_once(spec, locator).await? {
+        Whole { stored, body: None } if stored.envelope.size_bytes > SHORT_BYTES => {
             Box::pin(in_turn(spec, locator, stored.envelope.size_bytes)).await?
         }
+        whole => whole,
     };
-    select(spec, batch, stored, body)
+    let Some(body) = body else {
+        // No fault is known if the body was repaired just now; the next look finds it.
+        let fault = spec.env.work.body_fault(locator).unwrap_or(BodyFault::Unavailable);
+        let loaded = select(spec, batch, stored, Bytes::new())?;
+        return Err(Box::pin(report_fault(spec, batch, &loaded, fault)).await);
+    };
+    let mut loaded = select(spec, batch, stored, body)?;
+    if loaded.has_unknown() {
+        Box::pin(hold_repeated(spec, batch, &mut loaded)).await?;
+    }
+    Ok(loaded)
 }
 
-/// The same for a session that has another message: it must not wait for room.
+/// The same for a session that has another message: it must not wait for room, or for the queue.
 pub(super) async fn load_ahead(spec: &Spec, batch: &Batch) -> Result<Loaded, BatchEnd> {
     let Whole { stored, body } = at_once(spec, batch.claim.locator).await?;
-    select(spec, batch, stored, body.ok_or(BatchEnd::NotTried)?)
+    let loaded = select(spec, batch, stored, body.ok_or(BatchEnd::NotTried)?)?;
+    if loaded.has_unknown() { Err(BatchEnd::NotTried) } else { Ok(loaded) }
+}
+
+/// Holds the recipients that were sent too often without a recorded result, and leaves them out.
+async fn hold_repeated(spec: &Spec, batch: &Batch, loaded: &mut Loaded) -> Result<(), BatchEnd> {
+    let (locator, id) = (loaded.stored.locator, loaded.stored.envelope.id);
+    let repeated: Vec<Waiting>;
+    (repeated, loaded.waiting) = std::mem::take(&mut loaded.waiting)
+        .into_iter()
+        .partition(|waiting| spec.env.unknown_attempts.are_too_many(locator, waiting));
+    if !hold::after_unknown_results(&spec.env, batch.term, (locator, id), &repeated).await {
+        return Err(BatchEnd::Lost);
+    }
+    if loaded.waiting.is_empty() { Err(GONE) } else { Ok(()) }
 }
 
 /// A message, with its bytes if they are few, or in memory and have room there.
@@ -90,12 +120,8 @@ async fn at_once(spec: &Spec, locator: Locator) -> Result<Whole, BatchEnd> {
     Ok(whole)
 }
 
-/// A long message, when there is room for it.
-async fn in_turn(
-    spec: &Spec,
-    locator: Locator,
-    size_bytes: u64,
-) -> Result<(Stored, Bytes), BatchEnd> {
+/// A long message, when there is room for it; without its body if that cannot be read.
+async fn in_turn(spec: &Spec, locator: Locator, size_bytes: u64) -> Result<Whole, BatchEnd> {
     let read = async || spec.env.work.body(locator).await;
     let body = tokio::select! {
         biased;
@@ -112,7 +138,7 @@ async fn in_turn(
     if spec.is_paused() {
         return Err(BatchEnd::NotTried);
     }
-    spec.env.work.load(locator).await.zip(body).ok_or(GONE)
+    Ok(Whole { stored: spec.env.work.load(locator).await.ok_or(GONE)?, body })
 }
 
 /// Those of a message's recipients that this batch is to try now.

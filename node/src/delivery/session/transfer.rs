@@ -9,9 +9,9 @@ use super::doubt::Doubt;
 use super::open::Link;
 use super::prepare::{Loaded, Prepared, load_ahead, prepare, take_up, transaction};
 use super::recording::{self, Recordings};
-use super::settle::settle;
+pub(super) use super::results::report;
 use super::supply::{Given, Supply};
-use super::{Spec, aside, note, rollup};
+use super::{Spec, aside, rollup};
 use crate::clock::{Timestamp, monotonic};
 use crate::config::{DomainSettings, replies};
 use crate::delivery::board::EventKind;
@@ -19,12 +19,9 @@ use crate::delivery::classify::{self, QueueFailure, Ruling};
 use crate::delivery::feed::Batch;
 use crate::delivery::limits::Stage;
 use crate::delivery::message::BatchEnd;
-use crate::delivery::modes::Occasion;
-use crate::delivery::record::{Attempt, Path};
-use crate::delivery::report::{self, Tried};
+use crate::delivery::results::is_large;
 use crate::delivery::trace::About;
-use crate::message::{Class, Outcome, Outcomes};
-use crate::queue::model::Report;
+use crate::message::{Class, Outcome};
 use crate::smtp::client::{Event, Failure, Phase, Verdict};
 
 /// A message that has begun does not wait longer for the record of the one before it.
@@ -44,54 +41,6 @@ pub(super) enum After {
 pub(super) struct Transferred {
     pub(super) result: BatchEnd,
     pub(super) after: After,
-}
-
-/// Builds and records the results of a batch.
-pub(super) async fn report(
-    spec: &Spec,
-    batch: &Batch,
-    loaded: &Loaded,
-    path: &Path,
-    outcomes: Vec<(usize, Outcome, bool)>,
-) -> BatchEnd {
-    let settings = spec.settings_now();
-    let attempt = Attempt {
-        config: &spec.config,
-        settings: &settings,
-        stored: &loaded.stored,
-        body: &loaded.body,
-        path,
-        now: Timestamp::now(),
-    };
-    let tried = outcomes
-        .into_iter()
-        .map(|(i, outcome, counts)| Tried { waiting: &loaded.waiting[i], outcome, counts })
-        .collect();
-    let reports = report::reports(&attempt, tried, rand::random());
-    let results = || reports.iter().flat_map(|report| &report.results);
-    let deferred = |class| class == Class::Deferred;
-    let later = results().filter(|r| deferred(r.outcome.class)).map(|r| r.next_due).min();
-    let delivered = results().filter(|r| r.outcome.class == Class::Delivered).count();
-    let in_all: Outcomes = reports.iter().map(Report::outcomes).sum();
-    let after = attempt.now.since(loaded.stored.envelope.received_at);
-    note::refusals(spec, &reports, loaded);
-    let line = settings.log_messages.then(|| note::line(spec, &reports, loaded));
-    if delivered > 0 {
-        batch.delivered();
-    }
-    if !settle(&spec.env, batch.term, reports).await {
-        return BatchEnd::Lost;
-    }
-    if let Some(line) = line {
-        tracing::info!("{line}");
-    }
-    spec.env.board.counters.count(&spec.queue, in_all);
-    spec.env.board.counters.count_delivery(delivered, loaded.body.len(), after);
-    if delivered > 0 && settings.backoff.to_normal_after_delivery {
-        let reason = "a message was delivered";
-        spec.env.modes.note(&spec.queue, &settings, Occasion::Delivered, reason);
-    }
-    BatchEnd::Reported { later }
 }
 
 /// How a transaction ended.
@@ -203,7 +152,9 @@ async fn send<'a>(
     }
     let outcomes = outcomes(spec, link, &verdicts);
     let some_left = outcomes.len() < verdicts.len() || loaded.is_part;
-    if failure.is_none() && !some_left && is_plain(spec, link, &outcomes) {
+    // A recording is not polled all the time, so it must not hold the permit of a large report.
+    let is_small = || !is_large(&spec.config, &loaded.body, outcomes.len());
+    if failure.is_none() && !some_left && is_plain(spec, link, &outcomes) && is_small() {
         let path = Arc::clone(&link.path);
         let result = recording::Result { batch, under_way, loaded, path, outcomes, doubt };
         recordings.begin(spec, result).await;

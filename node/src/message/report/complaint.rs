@@ -13,6 +13,8 @@ use crate::message::headers::Headers;
 const JMRP_RECIPIENT: &str = "x-hmxmroriginalrecipient";
 /// How its reports are titled, followed by the address that sent the message.
 const JMRP_SUBJECT: &str = "complaint about message from";
+/// Bytes of the values of one field. Every accounting row of a complaint repeats them.
+const MAX_FIELD_BYTES: usize = 16 << 10;
 
 /// What a provider says of a message that somebody complained of.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,10 +50,12 @@ impl Complaint {
     pub fn field(&self, name: &str) -> String {
         let named = self.fields.iter().filter(|(known, _)| known.eq_ignore_ascii_case(name));
         let values: Vec<&str> = named.map(|(_, value)| value.as_str()).collect();
-        match values.as_slice() {
+        let mut joined = match values.as_slice() {
             [one] => (*one).to_owned(),
             several => several.iter().map(|value| quoted(value)).collect::<Vec<_>>().join(","),
-        }
+        };
+        joined.truncate(joined.floor_char_boundary(MAX_FIELD_BYTES));
+        joined
     }
 }
 

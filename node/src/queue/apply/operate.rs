@@ -39,7 +39,7 @@ impl Run<'_> {
         &mut self,
         unknown: &proto::MarkUnknown,
     ) -> Result<Answer, MachineError> {
-        let changed = self.each(&unknown.targets, |run, at, number, row, target| {
+        let mut changed = self.each(&unknown.targets, |run, at, number, row, target| {
             if target.attempts.is_some_and(|seen| seen != row.attempts) {
                 return Ok(false);
             }
@@ -50,8 +50,14 @@ impl Run<'_> {
             if row.unknown.is_some_and(|known| known.term > attempt.term) {
                 return Ok(false);
             }
-            run.change(at, number, &row, |new| new.unknown = Some(attempt))
+            let mut marked = row.clone();
+            run.count_unknown(&mut marked, &attempt);
+            marked.unknown = Some(attempt);
+            run.change(at, number, &row, |new| *new = marked)
         })?;
+        for target in &unknown.targets {
+            changed += u64::from(self.count_finished(unknown.term, target)?);
+        }
         Ok(Answer::Changed(changed))
     }
 

@@ -25,6 +25,8 @@ impl From<Unreadable> for MachineError {
 
 /// Rows of the outbox that are counted at a time.
 const ROWS_PAGE: usize = 1024;
+/// Their bytes.
+const PAGE_BYTES: usize = 4 << 20;
 
 /// Stops the node when `holds` is false.
 pub(super) fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), MachineError> {
@@ -70,6 +72,7 @@ impl Machine for PartitionMachine {
         let mut run = Run {
             group: self.group,
             index: entry.index,
+            format: entry.format,
             proposed_at: read.proposed_at,
             bodies: &entry.bodies,
             counters: read_counters(changes)?,
@@ -80,6 +83,7 @@ impl Machine for PartitionMachine {
             rows: 0,
         };
         run.begin_counting()?;
+        run.note_term(entry.term);
         let mut answers = Vec::with_capacity(read.commands.len());
         for (slot, command) in (0..).zip(read.commands) {
             answers.push(run.command(slot, command)?);
@@ -155,6 +159,8 @@ pub(super) struct Run<'a> {
     pub(super) group: GroupId,
     /// Index of the entry.
     pub(super) index: u64,
+    /// Format of the entry.
+    pub(super) format: u32,
     /// The proposer's clock.
     pub(super) proposed_at: u64,
     /// The body parts that came with the entry.
@@ -224,9 +230,11 @@ impl Run<'_> {
     fn count_rows(&self, mut from: Vec<u8>, to: &[u8]) -> Result<u64, MachineError> {
         let mut count = 0;
         loop {
-            let page = self.changes.scan(Table::Outbox, &from, to, ROWS_PAGE)?;
+            let page = self.changes.page(Table::Outbox, &from, to, ROWS_PAGE, PAGE_BYTES)?;
             count += page.len() as u64;
-            let Some(last) = page.last().filter(|_| page.len() == ROWS_PAGE) else {
+            let bytes: usize = page.iter().map(|row| row.key.len() + row.value.len()).sum();
+            let Some(last) = page.last().filter(|_| page.len() == ROWS_PAGE || bytes >= PAGE_BYTES)
+            else {
                 return Ok(count);
             };
             from.clone_from(&last.key);

@@ -66,9 +66,10 @@ impl Run<'_> {
                     Some(queue) => self.move_to(at, number, &row, next, queue)?,
                     None => self.replace(at, number, &row, &next)?,
                 }
-                return result.record.map_or(Ok(()), |record| self.outbox(&record));
+                return result.record.map_or(Ok(()), |record| self.recipient_record(&row, &record));
             }
         }
+        self.leave_tombstone(at, number, &row)?;
         self.finish(at, number, &row, result.record.as_ref())
     }
 
@@ -157,7 +158,7 @@ impl Run<'_> {
         self.leave_queue(at, number, row)?;
         self.changes.delete(Table::Recipient, &rows::recipient(at, number));
         if let Some(record) = record {
-            self.outbox(record)?;
+            self.recipient_record(row, record)?;
         }
         self.effects.push(Effect::Closed {
             queue: codec::read_queue_name(row.queue.clone())?,

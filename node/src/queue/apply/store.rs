@@ -79,6 +79,7 @@ impl Run<'_> {
                 size_bytes: envelope.size_bytes,
                 job: envelope.job.clone(),
                 unknown: None,
+                unknown_attempts: 0,
             };
             let key = rows::recipient(at, number);
             self.changes.insert(Table::Recipient, key, row.encode_to_vec());

@@ -44,6 +44,7 @@ impl Partition {
             group: GROUP,
             index: self.last,
             term: 1,
+            format: 1,
             payload: proposal.payload,
             bodies: proposal.bodies,
         };

@@ -80,6 +80,7 @@ pub fn encode_record(r: Record) -> Bytes {
         dlv_tls_verdict: r.dlv_tls_verdict,
         dlv_tls_policy: r.dlv_tls_policy,
         dlv_tls_group: r.dlv_tls_group,
+        possible_duplicate: r.possible_duplicate,
         headers: r.headers.into_iter().map(header).collect(),
         report: r.report.map(|facts| proto::ReportFacts {
             format: facts.format,
@@ -91,6 +92,12 @@ pub fn encode_record(r: Record) -> Bytes {
         }),
     };
     fields.encode_to_vec().into()
+}
+
+/// An encoded record with `possible_duplicate` set. Concatenated protocol buffers are merged.
+pub(crate) fn flag_possible_duplicate(record: &[u8]) -> Vec<u8> {
+    let flag = proto::Record { possible_duplicate: true, ..proto::Record::default() };
+    [record, &flag.encode_to_vec()].concat()
 }
 
 fn header((name, value): (String, String)) -> proto::Header {
@@ -143,6 +150,7 @@ pub fn read_record(bytes: &[u8]) -> Result<Record> {
         dlv_tls_verdict: r.dlv_tls_verdict,
         dlv_tls_policy: r.dlv_tls_policy,
         dlv_tls_group: r.dlv_tls_group,
+        possible_duplicate: r.possible_duplicate,
         headers: read_headers(r.headers),
         report: r.report.map(|facts| {
             Box::new(ReportFacts {

@@ -54,6 +54,7 @@ impl Meta {
             group: GroupId::META,
             index: self.index,
             term: 1,
+            format: 1,
             payload: proposal.payload,
             bodies: Vec::new(),
         };

@@ -389,6 +389,7 @@ impl Worker {
                         group: self.group,
                         index: entry.id.index,
                         term: entry.id.term,
+                        format: proposal.format,
                         payload,
                         bodies: proposal.bodies.clone(),
                     };

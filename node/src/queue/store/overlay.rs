@@ -81,6 +81,17 @@ impl View for Overlay<'_> {
         to: &[u8],
         limit: usize,
     ) -> Result<Vec<Row>, MachineError> {
+        self.page(table, from, to, limit, usize::MAX)
+    }
+
+    fn page(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+        max_bytes: usize,
+    ) -> Result<Vec<Row>, MachineError> {
         if from >= to {
             return Ok(Vec::new());
         }
@@ -96,10 +107,11 @@ impl View for Overlay<'_> {
             Some(recent) => recent.each(from, to, written, visit),
             None => written(visit),
         };
-        let mut rows = Vec::new();
+        let (mut rows, mut bytes) = (Vec::new(), 0);
         let mut take = |key: &[u8], value: &[u8]| {
             rows.push(Row { key: key.to_vec(), value: value.to_vec() });
-            rows.len() < limit
+            bytes += key.len() + value.len();
+            rows.len() < limit && bytes < max_bytes
         };
         self.changes.of(table).each(from, to, older, &mut take)?;
         rows.truncate(limit);
@@ -154,9 +166,20 @@ impl View for FrozenView<'_> {
         to: &[u8],
         limit: usize,
     ) -> Result<Vec<Row>, MachineError> {
+        self.page(table, from, to, limit, usize::MAX)
+    }
+
+    fn page(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+        max_bytes: usize,
+    ) -> Result<Vec<Row>, MachineError> {
         let full = |key: &[u8]| [self.prefix.as_slice(), key].concat();
         let family = Family::Table(table);
-        let mut rows = self.frozen.scan(family, &full(from), &full(to), limit, usize::MAX)?;
+        let mut rows = self.frozen.scan(family, &full(from), &full(to), limit, max_bytes)?;
         rows.iter_mut().for_each(strip);
         Ok(rows)
     }

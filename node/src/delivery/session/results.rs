@@ -1,0 +1,88 @@
+//! Records the results of a batch, and counts them for operators.
+
+use super::prepare::Loaded;
+use super::settle::settle_results;
+use super::{Spec, note};
+use crate::clock::Timestamp;
+use crate::config::DomainSettings;
+use crate::delivery::damaged;
+use crate::delivery::feed::Batch;
+use crate::delivery::message::BatchEnd;
+use crate::delivery::modes::Occasion;
+use crate::delivery::record::{Attempt, Path};
+use crate::delivery::report::{self, Tried};
+use crate::delivery::results::Results;
+use crate::message::{Class, Outcome, Outcomes};
+use crate::queue::model::{BodyFault, RecipientResult};
+
+/// Builds and records the results of a batch.
+pub(super) async fn report(
+    spec: &Spec,
+    batch: &Batch,
+    loaded: &Loaded,
+    path: &Path,
+    outcomes: Vec<(usize, Outcome, bool)>,
+) -> BatchEnd {
+    let settings = spec.settings_now();
+    let tried = outcomes
+        .into_iter()
+        .map(|(i, outcome, counts)| Tried { waiting: &loaded.waiting[i], outcome, counts })
+        .collect();
+    let results = report::reports(&attempt(spec, &settings, loaded, path), tried, rand::random());
+    record(spec, &settings, batch, loaded, results).await
+}
+
+/// Defers or bounces a batch whose message has no readable body.
+pub(super) async fn report_fault(
+    spec: &Spec,
+    batch: &Batch,
+    loaded: &Loaded,
+    fault: BodyFault,
+) -> BatchEnd {
+    let (settings, path) = (spec.settings_now(), Path::default());
+    let attempt = attempt(spec, &settings, loaded, &path);
+    let results = damaged::results(&attempt, loaded.waiting.iter(), fault);
+    record(spec, &settings, batch, loaded, results).await
+}
+
+fn attempt<'a>(
+    spec: &'a Spec,
+    settings: &'a DomainSettings,
+    loaded: &'a Loaded,
+    path: &'a Path,
+) -> Attempt<'a> {
+    let Loaded { stored, body, .. } = loaded;
+    Attempt { config: &spec.config, settings, stored, body, path, now: Timestamp::now() }
+}
+
+async fn record(
+    spec: &Spec,
+    settings: &DomainSettings,
+    batch: &Batch,
+    loaded: &Loaded,
+    results: Results<'_>,
+) -> BatchEnd {
+    let of = |class| results.remaining().filter(move |result| result.outcome.class == class);
+    let later = of(Class::Deferred).map(|result| result.next_due).min();
+    let delivered = of(Class::Delivered).count();
+    let in_all: Outcomes = results.remaining().map(RecipientResult::outcomes).sum();
+    let after = Timestamp::now().since(loaded.stored.envelope.received_at);
+    note::refusals(spec, &results, loaded);
+    let line = settings.log_messages.then(|| note::line(spec, &results, loaded));
+    if delivered > 0 {
+        batch.delivered();
+    }
+    if !settle_results(&spec.env, batch.term, results).await {
+        return BatchEnd::Lost;
+    }
+    if let Some(line) = line {
+        tracing::info!("{line}");
+    }
+    spec.env.board.counters.count(&spec.queue, in_all);
+    spec.env.board.counters.count_delivery(delivered, loaded.body.len(), after);
+    if delivered > 0 && settings.backoff.to_normal_after_delivery {
+        let reason = "a message was delivered";
+        spec.env.modes.note(&spec.queue, settings, Occasion::Delivered, reason);
+    }
+    BatchEnd::Reported { later }
+}
