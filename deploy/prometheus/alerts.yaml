@@ -93,6 +93,20 @@ groups:
           description: Nothing is lost, but the disk may be failing. Check it and the kernel log.
           next: mtactl status
 
+      - alert: ConvoyDescriptorsShort
+        expr: |
+          sum by (job, instance) (increase(convoy_descriptor_shortages_total[10m])) > 0
+          or on (job, instance)
+            (process_open_fds{job=~"convoy.*"} > 0.9 * process_max_fds{job=~"convoy.*"})
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} is short of file descriptors"
+          description: >-
+            Clients get 421 and deliveries wait, so that the store keeps its reserve. Raise the limit on
+            open files (LimitNOFILE= under systemd) and restart the node.
+          next: mtactl --local status
+
       - alert: ConvoySendsNothing
         expr: |
           delta(convoy_queue_recipients[30m]) > 100

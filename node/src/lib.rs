@@ -3,6 +3,7 @@
 //! In reading order:
 //!
 //! - [`clock`], [`id`]: time and names.
+//! - [`descriptors`]: the budget of file descriptors.
 //! - [`config`]: PowerMTA's configuration language and the effective settings.
 //! - [`smtp`]: SMTP server and client as state machines without I/O.
 //! - [`message`]: envelope, outcome, accounting record, trace headers, delivery notices.
@@ -24,6 +25,7 @@ pub mod config;
 #[cfg(test)]
 mod cost;
 pub mod delivery;
+pub mod descriptors;
 pub mod dns;
 pub mod id;
 pub mod ingress;

@@ -107,7 +107,7 @@ impl Node {
         Self::launch(&Launch { directory, arguments, ..Launch::default() }).await
     }
 
-    /// Starts a node and waits until it accepts mail.
+    /// Starts a node and waits until it accepts mail, or says what it is waiting for.
     ///
     /// # Errors
     ///
@@ -156,7 +156,8 @@ impl Node {
             if let Some(address) = line.strip_prefix("mtad: health on ") {
                 self.health = Some(address.parse().with_context(|| line.clone())?);
             }
-            if line == "mtad: ready" {
+            // A node that waits for a quorum or a configuration gets them from the test.
+            if line == "mtad: ready" || line.starts_with("mtad: not ready: ") {
                 return Ok(());
             }
         }

@@ -383,7 +383,10 @@ impl Site {
 
     async fn ready(&self, host: &str) -> Result<()> {
         let output = || std::fs::read_to_string(self.at(host).join("output")).unwrap_or_default();
-        let ready = async || output().contains("mtad: ready").then_some(());
+        let ready = async || {
+            let said = output();
+            (said.contains("mtad: ready") || said.contains("mtad: not ready: ")).then_some(())
+        };
         eventually("a node", ready).await.with_context(|| format!("{host}:\n{}", output()))
     }
 

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 const LAYERS: &[(&str, &[&str])] = &[
     ("clock", &[]),
     ("id", &["clock"]),
+    ("descriptors", &[]),
     ("config", &["clock", "id", "message"]),
     ("smtp", &["clock", "id", "config"]),
     ("message", &["clock", "id", "smtp"]),
@@ -24,6 +25,9 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("cluster", &["clock", "id", "config", "smtp", "message", "queue", "delivery", "dns", "tls"]),
     ("admin", &["clock", "id", "config", "smtp", "message", "dns", "queue"]),
 ];
+
+/// May be named by every module that does I/O.
+const RESOURCES: &[&str] = &["descriptors"];
 
 /// May name every module: they wire the others together.
 const WIRING: &[&str] = &["runtime", "main", "lib"];
@@ -112,7 +116,8 @@ fn modules_use_only_the_layers_below_them() {
         for (n, line) in code(&text).enumerate() {
             for name in crate_paths(line) {
                 let other = known.contains(&name.as_str()) && name != module;
-                if other && !allowed.contains(&name.as_str()) {
+                let is_resource = RESOURCES.contains(&name.as_str()) && !PURE.contains(&module);
+                if other && !is_resource && !allowed.contains(&name.as_str()) {
                     wrong.push(format!("{file}:{}: {module} may not use {name}", n + 1));
                 }
             }

@@ -33,6 +33,9 @@ pub enum Unready {
     /// No partition has a leader that this node knows of, so no message could be stored.
     #[error("no partition has a leader")]
     NoLeader,
+    /// The node has just started and does not greet clients yet.
+    #[error("catching up with the cluster")]
+    CatchingUp,
 }
 
 /// Would a message be accepted? `leaving` says that the cluster was told to do without this node.
@@ -58,9 +61,13 @@ pub fn ready(node: &NodeFigures, groups: &[Leadership], leaving: bool) -> Result
         Pressure::Crowded { .. } => return Err(Unready::Crowded),
         Pressure::LowMemory => return Err(Unready::LowMemory),
     }
-    let takes_messages =
-        |figures: &Leadership| figures.group.is_partition() && figures.leader.is_some();
-    if groups.iter().any(takes_messages) { Ok(()) } else { Err(Unready::NoLeader) }
+    if has_leader(groups) { Ok(()) } else { Err(Unready::NoLeader) }
+}
+
+/// Has any partition a leader that could store a message?
+#[must_use]
+pub fn has_leader(groups: &[Leadership]) -> bool {
+    groups.iter().any(|figures| figures.group.is_partition() && figures.leader.is_some())
 }
 
 #[cfg(test)]

@@ -24,6 +24,8 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tracing::warn;
 
+use crate::descriptors::{self, Consumer};
+
 /// Connections at the same time; whoever comes then waits.
 const MAX_CONNECTIONS: usize = 64;
 /// The same of clients that are not expected; whoever comes then is not heard.
@@ -59,6 +61,8 @@ pub(super) struct Asked {
 pub(super) trait Site: Send + Sync + 'static {
     /// How the log calls it.
     const NAME: &'static str;
+    /// Whose file descriptors its connections take.
+    const CONSUMER: Consumer = Consumer::Web;
     /// Most bytes that are posted to it; 0 reads none.
     const CONTENT_MAX: usize = 0;
 
@@ -133,8 +137,14 @@ async fn accept<S: Site>(socket: TcpListener, site: Arc<S>) {
         while connections.try_join_next().is_some() {}
         let client = client.ip().to_canonical();
         let place = match site.knows(client) {
-            true => Arc::clone(&places).acquire_owned().await.ok(),
-            false => Arc::clone(&strangers).try_acquire_owned().ok(),
+            true => {
+                let place = Arc::clone(&places).acquire_owned().await.ok();
+                place.zip(Some(descriptors::lease(S::CONSUMER).await))
+            }
+            false => {
+                let place = Arc::clone(&strangers).try_acquire_owned().ok();
+                place.and_then(|place| Some((place, descriptors::try_lease(S::CONSUMER)?)))
+            }
         };
         let Some(place) = place else { continue };
         let site = Arc::clone(&site);

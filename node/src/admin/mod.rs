@@ -30,6 +30,7 @@ mod oldest;
 mod operate;
 pub mod ports;
 pub mod probes;
+pub mod process;
 mod push;
 mod quorum;
 mod rates;

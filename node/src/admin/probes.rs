@@ -13,9 +13,11 @@ use super::health::{self, Unready};
 use super::http::{Answer, Asked, Listener, PLAIN, Site, reply};
 use super::metrics::{self, Figures};
 use super::ports::HealthPort;
+use super::process;
 use super::restraints::Modes;
 use super::service::Ports;
 use crate::clock::Timestamp;
+use crate::descriptors::Consumer;
 use crate::id::QueueName;
 use crate::queue::model::QueueFigures;
 use crate::queue::pattern::Held;
@@ -52,6 +54,7 @@ struct Node {
 
 impl Site for Node {
     const NAME: &'static str = "health-listener";
+    const CONSUMER: Consumer = Consumer::Health;
 
     async fn answer(&self, asked: Asked) -> Answer {
         if asked.method != Method::GET && asked.method != Method::HEAD {
@@ -68,6 +71,8 @@ impl Site for Node {
             },
             "/metrics" => {
                 let text = metrics::text(&self.figures().await);
+                let process = tokio::task::spawn_blocking(process::metrics).await;
+                let text = text + &process.unwrap_or_default();
                 reply(StatusCode::OK, metrics::CONTENT_TYPE, text)
             }
             _ => {
@@ -81,7 +86,9 @@ impl Site for Node {
 impl Node {
     fn readiness(&self) -> Result<(), Unready> {
         let (groups, leaving) = (self.health.groups(), self.health.leaving());
-        health::ready(&self.ports.runtime.figures(), &groups, leaving)
+        let node = self.ports.runtime.figures();
+        health::ready(&node, &groups, leaving)?;
+        node.refusing.map_or(Ok(()), Err)
     }
 
     async fn figures(&self) -> Figures {

@@ -31,6 +31,7 @@ use super::dial::{Socket, buffered};
 use super::refusals::{self, Refusals};
 use super::subject::{self, Subject, Validity};
 use crate::clock::{Timestamp, monotonic};
+use crate::descriptors::{self, Consumer, Lease};
 use crate::id::{NodeId, Peer};
 use crate::queue::cluster::Cluster;
 
@@ -65,6 +66,8 @@ pub struct Connection {
     /// Ends when the connection must.
     cut: BoxFuture<'static, ()>,
     _permit: Option<tokio::sync::OwnedSemaphorePermit>,
+    /// None for a member: connections between nodes are in the reserve of the process.
+    _lease: Option<Lease>,
 }
 
 impl Connected for Connection {
@@ -94,6 +97,8 @@ enum Refused {
     Revoked(Peer),
     #[error("too many nodes are joining, or were removed and call nevertheless")]
     Crowded,
+    #[error("this node has no file descriptor to spare")]
+    NoDescriptor,
 }
 
 /// Accepts until the stream is dropped.
@@ -120,7 +125,8 @@ async fn run(listener: TcpListener, door: Arc<Door>, ready: mpsc::Sender<io::Res
     loop {
         let next = async {
             let permit = Arc::clone(&handshakes).acquire_owned().await;
-            (permit, listener.accept().await)
+            let lease = descriptors::lease(Consumer::Handshake).await;
+            ((permit, lease), listener.accept().await)
         };
         let (permit, accepted) = tokio::select! {
             () = ready.closed() => return,
@@ -177,7 +183,11 @@ impl Door {
         let shown = shown.ok_or(subject::NoSubject)?;
         match self.recognise(shown, &loaded) {
             Ok((peer, cut)) => {
-                Ok(Connection { stream, caller: Caller::Known(peer), cut, _permit: None })
+                let _lease = match peer {
+                    Peer::Node(_) => None,
+                    Peer::Operator { .. } => Some(lease(Consumer::Admin)?),
+                };
+                Ok(Connection { stream, caller: Caller::Known(peer), cut, _permit: None, _lease })
             }
             Err(Refused::Removed(node)) => {
                 // Without a word it would take the cluster for gone, and so would its operator.
@@ -197,7 +207,8 @@ impl Door {
         let permit = Arc::clone(&self.strangers).try_acquire_owned();
         let permit = permit.map_err(|_| Refused::Crowded)?;
         let cut = tokio::time::sleep(STRANGER_LIMIT).boxed();
-        Ok(Connection { stream, caller, cut, _permit: Some(permit) })
+        let _lease = Some(lease(Consumer::Joining)?);
+        Ok(Connection { stream, caller, cut, _permit: Some(permit), _lease })
     }
 
     /// Who shows this certificate, which the authority has vouched for; and when they must go.
@@ -251,6 +262,10 @@ impl Door {
         };
         Ok((subject.peer, cut))
     }
+}
+
+fn lease(consumer: Consumer) -> Result<Lease, Refused> {
+    descriptors::try_lease(consumer).ok_or(Refused::NoDescriptor)
 }
 
 /// Numbers of members are given in order and never twice. A number that was not given yet, as far

@@ -20,6 +20,7 @@ use tracing::{debug, info, warn};
 
 use crate::clock::{Instant, Timestamp, monotonic};
 use crate::config::Config;
+use crate::descriptors::{self, Consumer};
 use crate::dns::Resolve;
 use crate::id::GroupId;
 use crate::queue::cluster::Change;
@@ -206,6 +207,7 @@ impl Policies {
         let (config, permits) = (self.around.config.load_full(), Arc::clone(&self.permits));
         async move {
             let _permit = permits.acquire().await;
+            let _socket = descriptors::lease(Consumer::MtaSts).await;
             let server = &config.server;
             let authorities = server.https_ca_file.clone();
             let fetched = fetch(&web, &domain, &id, server.mta_sts_port, authorities).await;

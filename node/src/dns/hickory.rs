@@ -169,6 +169,7 @@ impl SystemResolver {
         let work = self.runtime.spawn(async move {
             let looking = async {
                 let _permit = permits.acquire().await;
+                let _sockets = descriptors::lease(Consumer::Dns).await;
                 resolver.lookup(name, kind).await
             };
             let looked = tokio::time::timeout(LOOKUP_MAX, looking).await;

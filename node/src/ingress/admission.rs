@@ -17,6 +17,7 @@ use super::counters::Counters;
 use super::turns::Turns;
 use crate::clock::{Instant, monotonic};
 use crate::config::settings::SourceGroup;
+use crate::descriptors::Lease;
 
 /// TLS handshakes with clients at the same time: they cost the most processor time that a stranger
 /// can ask for.
@@ -70,6 +71,7 @@ impl Admission {
             counters: Arc::clone(counters),
             grouped: Arc::clone(grouped),
             group: None,
+            descriptor: Lease::default(),
         };
         self.counters.open_connection(u64::from(total_max)).then(permit)
     }
@@ -98,9 +100,16 @@ pub(super) struct ConnectionPermit {
     counters: Arc<Counters>,
     grouped: Arc<Grouped>,
     group: Option<String>,
+    descriptor: Lease,
 }
 
 impl ConnectionPermit {
+    /// Keeps the lease of the connection's socket until the connection ends.
+    pub(super) fn with(mut self, descriptor: Lease) -> Self {
+        self.descriptor = descriptor;
+        self
+    }
+
     /// Counts the connection in the group of its source, if it has one. False when there is no room: in
     /// the group, or beside what is kept free for others.
     pub(super) fn join(

@@ -81,6 +81,11 @@ impl Counters {
         }
     }
 
+    /// Counts a connection that was refused before it was counted as open.
+    pub(super) fn refuse_connection(&self) {
+        self.refused_connections.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Counts a connection, unless `max` are open already.
     pub(super) fn open_connection(&self, max: u64) -> bool {
         let opened = self

@@ -28,6 +28,7 @@ use super::counters::Counters;
 use super::listener;
 use crate::clock::monotonic;
 use crate::config::settings::{Config, DummySmtp, InboundChecks, SourceSettings};
+use crate::descriptors::{self, Consumer};
 use crate::smtp::address::{Address, ReversePath};
 use crate::smtp::reply::Reply;
 use crate::smtp::server::{Action, HEADROOM_BYTES, Policy, Server, Setup, SubmitResult};
@@ -149,7 +150,8 @@ impl Service {
     }
 
     fn slot(&self) -> Option<ConnectionPermit> {
-        self.admission.connection(self.manners().max_connections)
+        let permit = self.admission.connection(self.manners().max_connections)?;
+        Some(permit.with(descriptors::try_lease(Consumer::Dummy)?))
     }
 
     /// Waits for a place where clients are to wait: as long as there is none, nobody is accepted.

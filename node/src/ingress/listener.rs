@@ -21,6 +21,7 @@ use super::api;
 use super::connection::{self, Accepted};
 use super::shared::Shared;
 use crate::config::settings::SmtpListener;
+use crate::descriptors::{self, Consumer};
 use crate::smtp::reply::Reply;
 use crate::tls::acceptor::Acceptance;
 
@@ -142,6 +143,7 @@ struct Acceptor {
 
 impl Acceptor {
     async fn run(self) {
+        self.shared.hold_ended().await;
         for turn in (0..self.arbiters.len()).cycle() {
             match self.socket.accept().await {
                 Ok((stream, peer)) => {
@@ -188,7 +190,12 @@ impl Acceptor {
             if !self.is_welcome(settings, stream, peer) {
                 return None;
             }
-            let permit = self.slot(settings.awaits_slot);
+            let Some(descriptor) = descriptors::try_lease(Consumer::Inbound) else {
+                self.shared.counters.refuse_connection();
+                turn_away(settings, stream, FULL);
+                return None;
+            };
+            let permit = self.slot(settings.awaits_slot).map(|permit| permit.with(descriptor));
             if permit.is_none() && settings.awaits_slot {
                 tokio::time::sleep(SLOT_STEP).await;
                 continue;

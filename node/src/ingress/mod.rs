@@ -167,10 +167,28 @@ impl Ingress {
         arbiters: Vec<ArbiterHandle>,
         around: Surroundings,
     ) -> Result<Self, IngressError> {
+        let ingress = Self::start_on_hold(config, inbox, ticket_secrets, arbiters, around)?;
+        ingress.end_hold(false);
+        Ok(ingress)
+    }
+
+    /// Like [`Self::start`], but no client is greeted and no file is picked up before
+    /// [`Self::end_hold`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::start`].
+    pub fn start_on_hold(
+        config: Arc<ArcSwap<Config>>,
+        inbox: Arc<dyn Inbox>,
+        ticket_secrets: Arc<TicketSecrets>,
+        arbiters: Vec<ArbiterHandle>,
+        around: Surroundings,
+    ) -> Result<Self, IngressError> {
         if arbiters.is_empty() {
             return Err(IngressError::NoArbiter);
         }
-        let (phase, watched) = watch::channel(Phase::Running);
+        let (phase, watched) = watch::channel(Phase::OnHold);
         let ingress = Self {
             shared: Arc::new(Shared::new(config, inbox, watched, Patience::default(), around)),
             ticket_secrets,
@@ -247,6 +265,29 @@ impl Ingress {
     #[must_use]
     pub fn counters(&self) -> Arc<Counters> {
         Arc::clone(&self.shared.counters)
+    }
+
+    /// Greets the clients that wait, or answers them `421` when `declining`.
+    pub fn end_hold(&self, declining: bool) {
+        self.phase.send_if_modified(|phase| {
+            let is_held = *phase == Phase::OnHold;
+            if is_held {
+                *phase = if declining { Phase::Declining } else { Phase::Running };
+            }
+            is_held
+        });
+    }
+
+    /// Do new clients have to wait for their greeting?
+    #[must_use]
+    pub fn is_on_hold(&self) -> bool {
+        *self.phase.borrow() == Phase::OnHold
+    }
+
+    /// Are new clients greeted with `220`?
+    #[must_use]
+    pub fn is_serving(&self) -> bool {
+        !self.shared.declines()
     }
 
     /// Answers new connections `421`, and ends open ones after their transaction, until it is told

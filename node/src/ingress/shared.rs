@@ -49,6 +49,8 @@ impl Default for Patience {
 /// What a listener and its connections are asked to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
+    /// The node is starting: new connections wait for their greeting.
+    OnHold,
     /// Serve.
     Running,
     /// Finish transactions, then end; new connections are refused until further notice.
@@ -144,9 +146,15 @@ impl Shared {
         server.local_names.iter().chain([&server.host_name]).chain(members).cloned().collect()
     }
 
+    /// Waits until the node has started, or stops.
+    pub(super) async fn hold_ended(&self) {
+        let mut phase = self.phase.clone();
+        let _stopped = phase.wait_for(|phase| *phase != Phase::OnHold).await.is_err();
+    }
+
     /// Are new connections refused for now?
     pub(super) fn declines(&self) -> bool {
-        *self.phase.borrow() == Phase::Declining
+        *self.phase.borrow() != Phase::Running
     }
 
     /// Has a connection a place beside those of all `<source-group>`s, and in its own?

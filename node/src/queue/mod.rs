@@ -9,6 +9,7 @@
 pub mod activity;
 mod apply;
 pub mod audit;
+mod barrier;
 pub mod cluster;
 pub mod codec;
 mod command;

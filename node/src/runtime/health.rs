@@ -30,7 +30,13 @@ pub(super) async fn start_probes(parts: &Arc<Parts>, asked: &Arc<Ports>) -> Resu
 /// Why the node takes no mail now.
 pub(super) fn refusing(parts: &Arc<Parts>, figures: &NodeFigures) -> Option<Unready> {
     let health = Health(Arc::clone(parts));
-    health::ready(figures, &health.groups(), health.leaving()).err()
+    let refusing = health::ready(figures, &health.groups(), health.leaving()).err();
+    refusing.or_else(|| (!parts.ingress.is_serving()).then_some(Unready::CatchingUp))
+}
+
+/// Does this node know a leader of any partition?
+pub(super) fn has_leader(parts: &Arc<Parts>) -> bool {
+    health::has_leader(&Health(Arc::clone(parts)).groups())
 }
 
 impl HealthPort for Health {

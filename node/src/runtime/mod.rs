@@ -12,6 +12,8 @@
 //! - `versions`: which version of the shared configuration a node runs with.
 //! - `split`: two files out of one.
 //! - `health`: what probes ask, and word to the service manager.
+//! - `readiness`: when clients are greeted and `ready` is reported.
+//! - `open_files`: the budget of file descriptors; `admin_clients`: `mtactl` within it.
 //! - `web`: where the web monitor listens; `dummy_smtp`: where the dummy service does.
 //! - `cluster_port`: what administration asks of the cluster.
 //! - `names`: name resolution as administration sees it.
@@ -26,6 +28,7 @@
 //! - `store_repair`: what a node does about a damaged store; `salvage`: `mtad --salvage`.
 //! - `log`: the log file.
 
+mod admin_clients;
 mod certificates;
 pub mod check;
 mod cluster_port;
@@ -41,9 +44,11 @@ pub mod log;
 mod names;
 mod node;
 mod notice_text;
+mod open_files;
 mod opened;
 mod parts;
 mod ports;
+mod readiness;
 mod reload;
 mod repeats;
 mod rpc;
@@ -128,6 +133,7 @@ fn allow_all_descriptors() {
 /// Starts the node, and stops it when it is told to or cannot go on.
 fn serve(opening: Opening, join: Option<JoinWith>, log: &Arc<Log>) -> Result<Ended> {
     let threads = Threads::start()?;
+    open_files::install_budget();
     let local = opening.local.clone();
     let (spool, damage) = (&local.server.spool, DamageLog::default());
     let credentials = Arc::new(Credentials::open_reporting(spool, damage.clone())?);

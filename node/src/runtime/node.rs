@@ -14,7 +14,6 @@ use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
 use super::cluster_rpc::ClusterRpc;
-use super::health;
 use super::log::Log;
 use super::opened::Opened;
 use super::parts::{Parts, Tasks, partitions};
@@ -22,7 +21,8 @@ use super::rpc::Rpc;
 use super::signals::Ended;
 use super::stewardship::{Stewardship, hand_over};
 use super::threads::Threads;
-use super::{certificates, dummy_smtp, founding, ports, reload, say, shared_tls, stewardship, web};
+use super::{certificates, dummy_smtp, founding, ports, reload, say, shared_tls, web};
+use super::{health, open_files, readiness};
 use crate::accounting::Naming;
 use crate::admin::Ports;
 use crate::admin::monitor;
@@ -53,6 +53,8 @@ pub(super) struct Node {
     stewardship: Stewardship,
     /// `health-listener`, to the end: probes see that the node stops.
     probes: Option<Probes>,
+    /// Lets readiness be reported, which follows the lines of [`Self::announce`].
+    announced: Arc<Notify>,
     /// Where the web monitor was opened at the start.
     web: Vec<SocketAddr>,
     /// Where the dummy service was opened at the start.
@@ -68,7 +70,11 @@ impl Node {
         // What changes after this look is read once more.
         let files = Stamps::named_by(&opened.config);
         let (parts, mut tasks) = Parts::start(opened, log, threads).await?;
-        stewardship::decline_or_not(&parts);
+        if let Some(warning) = open_files::check(&parts.started_with)
+            && parts.started_with.server.log_file.is_some()
+        {
+            eprintln!("mtad: warning: {warning}");
+        }
         parts.certificates.read(files);
         parts.certificates.loaded(&parts.config.load());
         // Like clients, it is served until the node stops.
@@ -87,15 +93,17 @@ impl Node {
         drop(inside);
         let probes = health::start_probes(&parts, &asked).await?;
         let socket = parts.started_with.server.admin_socket.clone();
+        let announced = begin_to_serve(&parts, &asked, &mut tasks);
         let accounting = Arc::clone(&parts.accounting);
         let rpc = runtime
             .spawn(async move { Rpc::start(socket, asked, &accounting).await })
             .await
             .context("the runtime ended")??;
-        Ok(Self { parts, tasks, rpc, cluster, stewardship, probes, web, dummy })
+        Ok(Self { parts, tasks, rpc, cluster, stewardship, probes, announced, web, dummy })
     }
 
-    /// Says on standard output where the node listens and where it writes.
+    /// Says on standard output where the node listens and where it writes. `mtad: ready` follows
+    /// when it accepts mail.
     pub(super) fn announce(&self) {
         let config = self.parts.config.load();
         for (listener, address) in config.listeners.iter().zip(self.parts.ingress.addresses()) {
@@ -142,9 +150,7 @@ impl Node {
             say(format_args!("mtad: {hint}"));
             info!("{hint}");
         }
-        say(format_args!("mtad: ready"));
-        info!("mtad ready");
-        health::tell(NotifyState::Ready);
+        self.announced.notify_one();
     }
 
     /// Reads the configuration again; what there is to say goes to the log.
@@ -216,6 +222,19 @@ impl Node {
         info!("mtad stopped");
         parts.log.stop();
     }
+}
+
+/// Once the returned signal is given, lets clients in as soon as mail can be stored, and reports it.
+fn begin_to_serve(parts: &Arc<Parts>, asked: &Ports, tasks: &mut Tasks) -> Arc<Notify> {
+    let announced = Arc::new(Notify::new());
+    let signal = Arc::clone(&announced);
+    let open = readiness::open(Arc::clone(parts));
+    let report = readiness::report(Arc::clone(parts), Arc::clone(&asked.runtime));
+    tasks.watching.push(parts.runtime.spawn(async move {
+        signal.notified().await;
+        tokio::join!(open, report);
+    }));
+    announced
 }
 
 /// Looks after the node, and shares what it knows with others, until it stops.

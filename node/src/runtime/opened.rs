@@ -109,7 +109,7 @@ pub(super) fn options(
         founder: card.is_none_or(|card| card.founder),
         partitions: card.map_or(config.server.partitions, |card| card.partitions),
         accounting: Box::new(foundation.machine()),
-        sizes: Sizes::default(),
+        sizes: Sizes { max_open_files: super::open_files::for_store(), ..Sizes::default() },
         timing: Timing::default(),
         commit_timeout: COMMIT_TIMEOUT,
         min_free_bytes: config.server.min_free_space_bytes,

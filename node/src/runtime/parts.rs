@@ -76,6 +76,8 @@ pub(super) struct Parts {
     pub(super) reloading: tokio::sync::Mutex<()>,
     /// The version of the shared configuration that the node runs with.
     pub(super) in_force: watch::Sender<InForce>,
+    /// The start is complete: a partition has had a leader since.
+    pub(super) is_open: Mutex<bool>,
     state: Mutex<RunState>,
 }
 
@@ -142,7 +144,8 @@ impl Parts {
         let around = around_ingress(&queue, &names, &delivery, &tunnels, teller);
         let ticket_secrets = Arc::<TicketSecrets>::default();
         let (swap, secrets) = (Arc::clone(&config), Arc::clone(&ticket_secrets));
-        let ingress = Ingress::start(swap, queue.clone(), secrets, threads.arbiters(), around);
+        let ingress =
+            Ingress::start_on_hold(swap, queue.clone(), secrets, threads.arbiters(), around);
         let ingress = Arc::new(ingress.context("cannot accept mail")?);
         let (description, described) = watch::channel(None);
         let steward = stewardship::steward(&queue, &delivery, described);
@@ -172,6 +175,7 @@ impl Parts {
             description,
             reloading: tokio::sync::Mutex::new(()),
             in_force: watch::Sender::new(in_force),
+            is_open: Mutex::new(false),
             state: Mutex::new(RunState::Running),
         };
         Ok((Arc::new(parts), tasks))

@@ -8,7 +8,7 @@ use tracing::{error, info, warn};
 use super::check::{self, Checked};
 use super::log::LogSettings;
 use super::parts::Parts;
-use super::versions;
+use super::{open_files, versions};
 use crate::admin::ports::Refusal;
 use crate::config::{Config, Diagnostic, InForce};
 use crate::queue::door::Meta as _;
@@ -65,6 +65,7 @@ async fn put_to_use(parts: &Arc<Parts>) -> Result<Vec<proto::Diagnostic>, Refusa
     // Whoever pushes a configuration, or sends a signal, reads it there.
     waiting.iter().for_each(|finding| info!("{}", finding.text));
     findings.extend(waiting);
+    findings.extend(open_files::check(&config).map(|text| general(proto::Severity::Warning, text)));
     let log = LogSettings::of(&config.server);
     parts.config.store(Arc::new(config));
     if let Err(failed) = parts.ingress.reconfigure() {

@@ -12,9 +12,9 @@ use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio_stream::wrappers::UnixListenerStream;
 use tonic::transport::{Channel, Endpoint, Server, Uri};
 
+use super::admin_clients;
 use crate::accounting::{Accounting, Connect, NoCollector};
 use crate::admin;
 use crate::id::{GroupId, NodeId};
@@ -80,7 +80,7 @@ impl Rpc {
             .add_service(admin::server(admin::Service::new(ports)))
             .add_service(accounting.service());
         let served =
-            router.serve_with_incoming_shutdown(UnixListenerStream::new(listener), async move {
+            router.serve_with_incoming_shutdown(admin_clients::accept(listener), async move {
                 // A sender that is gone means that the node has stopped.
                 let _ = stopped.wait_for(|stop| *stop).await;
             });

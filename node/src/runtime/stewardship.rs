@@ -17,7 +17,7 @@ use crate::cluster::steward::{Collecting, Left, Sending, Steward};
 use crate::delivery::Delivery;
 use crate::id::{GroupId, NodeId};
 use crate::queue::Queue;
-use crate::queue::cluster::{Cluster, Description, Member, trust_mark};
+use crate::queue::cluster::{Cluster, Description, Standing, trust_mark};
 use crate::queue::door::{Inbox as _, Meta as _};
 use crate::queue::model::Pressure;
 use crate::queue::raft::Peers;
@@ -177,13 +177,29 @@ async fn follow_standing(parts: Arc<Parts>) {
 
 /// Refuses new mail for a while, or takes it again.
 pub(super) fn decline_or_not(parts: &Parts) {
+    // Held until the verdict is in force, so that an older verdict cannot overwrite it.
+    let is_open = parts.is_open.lock();
+    parts.ingress.decline(!*is_open || declines(parts));
+}
+
+/// Completes the start: from now on only the standing of the node makes it refuse clients.
+pub(super) fn open(parts: &Parts) {
+    let mut is_open = parts.is_open.lock();
+    *is_open = true;
+    let declining = declines(parts);
+    parts.ingress.end_hold(declining);
+    parts.ingress.decline(declining);
+}
+
+fn declines(parts: &Parts) -> bool {
     let active = is_active(&parts.queue.cluster().borrow(), parts.queue.me());
     // A node that was told to drain declines, whatever the others know of it yet.
     let waits = matches!(parts.state(), RunState::Draining | RunState::Starting);
-    parts.ingress.decline(!active || waits);
+    !active || waits
 }
 
-/// A node that belongs to no cluster takes mail.
+/// A node that belongs to no cluster takes mail. The member's `leaving` flag is ignored: it repeats the
+/// node's own state, and after a restart it is still that of the previous run.
 fn is_active(cluster: &Cluster, node: NodeId) -> bool {
-    cluster.members.get(&node).is_none_or(Member::is_active)
+    cluster.members.get(&node).is_none_or(|member| member.standing == Standing::Active)
 }

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::descriptors::{self, Consumer, Lease};
+
 /// What tunnels may do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
@@ -46,6 +48,7 @@ impl Gate {
 
     /// Lets one more in.
     pub(super) fn enter(&self) -> Result<Pass, Shut> {
+        let _socket = descriptors::try_lease(Consumer::Tunnel).ok_or(Shut::Full)?;
         let mut shut = None;
         self.state.send_if_modified(|state| {
             match state.phase {
@@ -57,7 +60,7 @@ impl Gate {
         });
         match shut {
             Some(shut) => Err(shut),
-            None => Ok(Pass { state: self.state.clone() }),
+            None => Ok(Pass { state: self.state.clone(), _socket }),
         }
     }
 
@@ -86,6 +89,7 @@ impl Gate {
 #[derive(Debug)]
 pub(super) struct Pass {
     state: watch::Sender<State>,
+    _socket: Lease,
 }
 
 impl Pass {

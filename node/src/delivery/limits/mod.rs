@@ -27,6 +27,7 @@ pub(crate) use volume::{LOOK_AGAIN, Volume};
 use crate::clock::{Instant, monotonic};
 use crate::config::Config;
 use crate::config::settings::Priority;
+use crate::descriptors::{self, Consumer, Lease};
 use book::{Book, Place};
 use recall::Recall;
 
@@ -39,6 +40,7 @@ pub(crate) struct Permit {
     recall: Arc<Recall>,
     places: Mutex<Vec<Place>>,
     _total: Vec<Place>,
+    _socket: Lease,
 }
 
 impl Permit {
@@ -67,9 +69,10 @@ impl Permit {
     }
 }
 
-/// `total-max-smtp-out`. With 0 nothing is sent.
+/// `total-max-smtp-out`. With 0 nothing is sent. The budget of file descriptors can lower it.
 fn total(config: &Config) -> Bound {
-    let units = u64::from(config.server.total_max_smtp_out);
+    let most = descriptors::budget().map_or(u32::MAX, |budget| budget.most(Consumer::Outbound));
+    let units = u64::from(config.server.total_max_smtp_out.min(most));
     Bound { units, ..Bound::places(Key::from_text("total-max-smtp-out"), 1) }
 }
 
@@ -137,10 +140,24 @@ impl Limits {
                 // Nor does it keep what somebody of higher priority could use.
                 () = recall.raised(Stage::Finish) => continue,
             };
+            let _socket = tokio::select! {
+                biased;
+                socket = self.socket() => socket,
+                () = recall.raised(Stage::Finish) => continue,
+            };
             if recall.stage() == Stage::Stay {
-                return Permit { recall, places: Mutex::new(places), _total: total };
+                return Permit { recall, places: Mutex::new(places), _total: total, _socket };
             }
         }
+    }
+
+    /// Waits for a file descriptor. Idle connections close sooner while one is waited for.
+    async fn socket(&self) -> Lease {
+        if let Some(lease) = descriptors::try_lease(Consumer::Outbound) {
+            return lease;
+        }
+        self.note_scarcity();
+        descriptors::lease(Consumer::Outbound).await
     }
 
     /// Waits for a place under each of `bounds`.

@@ -27,6 +27,7 @@ use super::macros::Macros;
 use super::prepare::Loaded;
 use crate::delivery::classify;
 use crate::delivery::feed::Batch;
+use crate::descriptors::{self, Consumer};
 use crate::message::{Class, Outcome, Status};
 
 /// Bytes of a program's output that are kept; all of it is read.
@@ -91,6 +92,11 @@ enum Ended {
 }
 
 async fn run(spec: &Spec, batch: &Batch, loaded: &Loaded, words: Vec<String>) -> Option<Outcome> {
+    let _pipes = tokio::select! {
+        biased;
+        lease = descriptors::lease(Consumer::Pipe) => lease,
+        () = replaced(spec, batch) => return None,
+    };
     let text = loaded.pieces();
     let started = spawn_blocking(move || start(&words, &text)).await;
     let mut child = match started.map_err(io::Error::other).flatten() {

@@ -29,6 +29,10 @@ pub(super) fn database_options(sizes: &Sizes) -> Options {
     options.set_stats_dump_period_sec(3600);
     options.set_paranoid_checks(true);
     options.set_max_open_files(sizes.max_open_files);
+    // Each of the 64 shards of the table cache rounds its capacity up, which a small limit cannot afford.
+    if (0..4096).contains(&sizes.max_open_files) {
+        options.set_table_cache_num_shard_bits(0);
+    }
     // RocksDB then notices a closed WAL file that is missing or short; `integrity` checks the open one.
     options.set_track_and_verify_wals_in_manifest(true);
     // What was recovered after a crash must be a prefix of what was written: a later row is

@@ -1,0 +1,227 @@
+//! How the limit on open files is split. Pure.
+
+/// Larger limits, and "unlimited", are treated as this one.
+const LARGEST_LIMIT: u32 = 1 << 30;
+/// The store gets a quarter of the limit, and at least this many descriptors.
+const STORE_MIN: u32 = 48;
+/// What RocksDB opens outside its table cache: write-ahead logs, the manifest, directories, and the
+/// output of flushes and compactions.
+const STORE_OVERHEAD: u32 = 24;
+/// Besides what is open at the start, the process keeps a sixteenth of the limit within these bounds,
+/// for listeners, connections between nodes, accounting files, webhooks and files that it reads.
+const PROCESS_MIN: u32 = 24;
+const PROCESS_MAX: u32 = 1024;
+
+/// Something that opens more descriptors when there are more clients or more mail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Consumer {
+    /// A client of an SMTP listener or of the transmissions API.
+    Inbound,
+    /// A delivery session.
+    Outbound,
+    /// A program that a message is piped to.
+    Pipe,
+    /// An outbound connection made for another node.
+    Tunnel,
+    /// A DNS look-up.
+    Dns,
+    /// A download of an MTA-STS policy.
+    MtaSts,
+    /// A client of the dummy SMTP service.
+    Dummy,
+    /// A client of the health listener.
+    Health,
+    /// A client of the web monitor.
+    Web,
+    /// A connection to the cluster listener that has not finished its TLS handshake.
+    Handshake,
+    /// A node that wants to join, or that was removed.
+    Joining,
+    /// `mtactl`, on the Unix socket or on the cluster listener.
+    Admin,
+}
+
+impl Consumer {
+    /// Every consumer, in the order of declaration.
+    pub const ALL: [Self; 12] = [
+        Self::Inbound,
+        Self::Outbound,
+        Self::Pipe,
+        Self::Tunnel,
+        Self::Dns,
+        Self::MtaSts,
+        Self::Dummy,
+        Self::Health,
+        Self::Web,
+        Self::Handshake,
+        Self::Joining,
+        Self::Admin,
+    ];
+
+    /// The value of the label `consumer` in metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Inbound => "inbound",
+            Self::Outbound => "outbound",
+            Self::Pipe => "pipe",
+            Self::Tunnel => "tunnel",
+            Self::Dns => "dns",
+            Self::MtaSts => "mta-sts",
+            Self::Dummy => "dummy-smtp",
+            Self::Health => "health",
+            Self::Web => "web",
+            Self::Handshake => "cluster-handshake",
+            Self::Joining => "cluster-join",
+            Self::Admin => "admin",
+        }
+    }
+
+    /// Descriptors per lease. A look-up asks two servers and repeats its queries from new sockets. A
+    /// program has two pipes, its input and a process descriptor.
+    pub(super) const fn cost(self) -> u32 {
+        match self {
+            Self::Dns | Self::Pipe => 4,
+            _ => 1,
+        }
+    }
+
+    /// Leases that only this consumer can get: under the lowest limit, and under an ample one.
+    const fn guarantee(self) -> (u32, u32) {
+        match self {
+            Self::Inbound | Self::Outbound => (2, 64),
+            Self::Dns | Self::Tunnel | Self::Handshake => (1, 8),
+            // The node is a client of its own Unix socket while it collects accounting rows.
+            Self::Admin => (3, 8),
+            Self::Health => (2, 4),
+            Self::Pipe | Self::MtaSts | Self::Dummy | Self::Web | Self::Joining => (1, 2),
+        }
+    }
+}
+
+/// A limit on open files, split into the reserves and the pool.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Budget {
+    limit: u32,
+    open: u32,
+}
+
+impl Budget {
+    /// The budget of a process that has `open` descriptors open before it opens its store.
+    #[must_use]
+    pub fn new(limit: u64, open: u32) -> Self {
+        Self { limit: u32::try_from(limit).unwrap_or(u32::MAX).min(LARGEST_LIMIT), open }
+    }
+
+    /// The limit on open files.
+    #[must_use]
+    pub const fn limit(self) -> u32 {
+        self.limit
+    }
+
+    /// The reserve of the store.
+    #[must_use]
+    pub fn store(self) -> u32 {
+        (self.limit / 4).max(STORE_MIN)
+    }
+
+    /// RocksDB's `max_open_files`.
+    #[must_use]
+    pub fn max_open_files(self) -> i32 {
+        i32::try_from(self.store() - STORE_OVERHEAD).unwrap_or(i32::MAX)
+    }
+
+    /// What the reserves leave for all consumers together.
+    #[must_use]
+    pub fn pool(self) -> u32 {
+        let process = self.open.saturating_add((self.limit / 16).clamp(PROCESS_MIN, PROCESS_MAX));
+        self.limit.saturating_sub(self.store()).saturating_sub(process)
+    }
+
+    /// Descriptors that only this consumer can get. The guarantees shrink until they take half of the
+    /// pool, but never below their minimum: every consumer can always make progress.
+    pub(super) fn guaranteed(self, consumer: Consumer) -> u32 {
+        let all: u32 = Consumer::ALL.iter().map(|one| one.guarantee().1 * one.cost()).sum();
+        let (least, most) = consumer.guarantee();
+        (most * (self.pool() / 2).min(all) / all).max(least) * consumer.cost()
+    }
+
+    fn all_guaranteed(self) -> u32 {
+        Consumer::ALL.into_iter().map(|consumer| self.guaranteed(consumer)).sum()
+    }
+
+    /// The part of the pool that is open to every consumer.
+    pub(super) fn shared(self) -> u32 {
+        self.pool().saturating_sub(self.all_guaranteed())
+    }
+
+    /// The most leases that a consumer can hold, which it gets while the others are idle.
+    #[must_use]
+    pub fn most(self, consumer: Consumer) -> u32 {
+        self.guaranteed(consumer) / consumer.cost() + self.shared() / consumer.cost()
+    }
+
+    /// False when the limit is too low even for the smallest guarantees, so that consumers could take
+    /// descriptors of the reserves.
+    #[must_use]
+    pub fn protects_reserves(self) -> bool {
+        self.all_guaranteed() <= self.pool()
+    }
+
+    /// Can these consumers hold so many leases each at the same time?
+    #[must_use]
+    pub fn covers(self, demands: &[(Consumer, u32)]) -> bool {
+        let beyond = |(consumer, leases): &(Consumer, u32)| {
+            let wanted = u64::from(*leases) * u64::from(consumer.cost());
+            wanted.saturating_sub(self.guaranteed(*consumer).into())
+        };
+        self.protects_reserves() && demands.iter().map(beyond).sum::<u64>() <= self.shared().into()
+    }
+
+    /// The smallest power of two that, as the limit, covers these demands.
+    #[must_use]
+    pub fn sufficient_limit(self, demands: &[(Consumer, u32)]) -> Option<u32> {
+        let mut limits = (0..=LARGEST_LIMIT.ilog2()).map(|bits| 1 << bits);
+        limits.find(|&limit| Self { limit, ..self }.covers(demands))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DEFAULTS: [(Consumer, u32); 2] = [(Consumer::Inbound, 100), (Consumer::Outbound, 1200)];
+
+    #[test]
+    fn consumers_are_listed_in_the_order_of_declaration() {
+        assert!(Consumer::ALL.into_iter().enumerate().all(|(at, one)| one as usize == at));
+    }
+
+    #[test]
+    fn consumers_never_reach_the_reserves() {
+        for limit in (128..5000).chain([65_536, 262_144, u64::MAX]) {
+            let budget = Budget::new(limit, 24);
+            assert!(budget.protects_reserves(), "{limit}");
+            let leased = budget.all_guaranteed() + budget.shared();
+            assert!(leased + budget.store() + 24 + PROCESS_MIN <= budget.limit(), "{limit}");
+            // RocksDB raises smaller values to 20.
+            assert!(budget.max_open_files() >= 20, "{limit}");
+        }
+    }
+
+    #[test]
+    fn a_limit_that_is_too_low_is_recognised_and_leaves_every_consumer_a_lease() {
+        let budget = Budget::new(64, 24);
+        assert!(!budget.protects_reserves() && !budget.covers(&[]));
+        assert!(Consumer::ALL.into_iter().all(|consumer| budget.most(consumer) >= 1));
+    }
+
+    #[test]
+    fn the_default_limits_need_more_than_1024_files() {
+        let budget = Budget::new(1024, 24);
+        assert!(!budget.covers(&DEFAULTS));
+        assert_eq!(budget.sufficient_limit(&DEFAULTS), Some(4096));
+        assert!(Budget::new(4096, 24).covers(&DEFAULTS));
+        assert_eq!(budget.sufficient_limit(&[(Consumer::Inbound, u32::MAX)]), None);
+    }
+}

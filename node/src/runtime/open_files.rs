@@ -1,0 +1,89 @@
+//! Sets up the budget of file descriptors, and warns when the configuration does not fit into it.
+
+use rustix::process::{Resource, getrlimit};
+use tracing::{info, warn};
+
+use crate::admin::process;
+use crate::config::Config;
+use crate::descriptors::{self, Budget, Consumer};
+
+/// Assumed to be open when `/proc` cannot be read.
+const OPEN_ESTIMATE: u32 = 64;
+
+/// Splits the limit on open files. To be called once the threads run and before the store is opened.
+pub(super) fn install_budget() {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let budget = Budget::new(limit, process::open_descriptors().unwrap_or(OPEN_ESTIMATE));
+    descriptors::install(budget);
+    let (limit, store, pool) = (budget.limit(), budget.store(), budget.pool());
+    info!("{limit} files may be open: {store} are reserved for the store, {pool} for connections");
+}
+
+/// RocksDB's `max_open_files` under the budget in force; -1, no limit, without one.
+pub(super) fn for_store() -> i32 {
+    descriptors::budget().map_or(-1, Budget::max_open_files)
+}
+
+/// Logs and returns a warning when the limits of `config` exceed the budget in force.
+pub(super) fn check(config: &Config) -> Option<String> {
+    let warning = shortfall(descriptors::budget()?, config)?;
+    warn!("{warning}");
+    Some(warning)
+}
+
+fn shortfall(budget: Budget, config: &Config) -> Option<String> {
+    let (inbound, outbound) = (config.server.total_max_smtp_in, config.server.total_max_smtp_out);
+    let mut demands = vec![(Consumer::Inbound, inbound), (Consumer::Outbound, outbound)];
+    let mut twice = "";
+    if config.server.dummy_smtp.is_some() {
+        demands.push((Consumer::Dummy, inbound));
+        twice = " (twice, because of dummy-smtp-port)";
+    }
+    if budget.covers(&demands) {
+        return None;
+    }
+    let effect = match budget.protects_reserves() {
+        true => "clients get 421 and deliveries wait before those limits are reached",
+        false => {
+            "that is too few to protect the store, and the node stops if it cannot open a file"
+        }
+    };
+    let remedy = match budget.sufficient_limit(&demands) {
+        Some(limit) => {
+            format!("Raise the limit to {limit} (ulimit -n, LimitNOFILE=) or lower the directives")
+        }
+        None => "Lower the directives".to_owned(),
+    };
+    Some(format!(
+        "total-max-smtp-in {inbound}{twice} and total-max-smtp-out {outbound} do not fit into the \
+         limit of {} open files, which leaves {} descriptors for connections: {effect}. {remedy}",
+        budget.limit(),
+        budget.pool()
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn warning(limit: u64, config: &str) -> Option<String> {
+        shortfall(Budget::new(limit, 24), &Config::from_text(config).unwrap())
+    }
+
+    #[test]
+    fn the_warning_names_the_directives_and_a_limit_that_is_enough() {
+        let text = warning(1024, "").unwrap();
+        assert!(text.starts_with("total-max-smtp-in 100 and total-max-smtp-out 1200"), "{text}");
+        assert!(text.contains("1024 open files") && text.contains("limit to 4096"), "{text}");
+        assert_eq!(warning(4096, ""), None);
+        assert!(warning(64, "").unwrap().contains("too few to protect the store"));
+    }
+
+    #[test]
+    fn the_dummy_service_counts() {
+        let limits = "total-max-smtp-in 400\ntotal-max-smtp-out 100\n";
+        assert_eq!(warning(1024, limits), None);
+        let text = warning(1024, &format!("{limits}dummy-smtp-port 2525\n")).unwrap();
+        assert!(text.contains("dummy-smtp-port"), "{text}");
+    }
+}

@@ -1,0 +1,93 @@
+//! Opens the listeners to clients once mail can be stored, and reports readiness to standard output,
+//! the log and the service manager.
+//!
+//! A node starts with its listeners on hold: clients connect, but are not greeted. The hold ends when a
+//! partition has a leader and the node has caught up with the `meta` group, whose old entries could
+//! otherwise make it drop clients that it has greeted. Without a leader, clients get `421` after
+//! [`PATIENCE`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sd_notify::NotifyState;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use super::parts::Parts;
+use super::{health, say, stewardship};
+use crate::admin::health::Unready;
+use crate::admin::ports::RuntimePort;
+use crate::queue::door::Meta as _;
+
+/// How long clients are kept waiting for the greeting. An election takes a second or two.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Between checks while the node starts.
+const STARTING_STEP: Duration = Duration::from_millis(10);
+/// Between checks while it waits for other nodes or for an operator.
+const WAITING_STEP: Duration = Duration::from_millis(100);
+/// Between updates of the status that the service manager shows.
+const STATUS_STEP: Duration = Duration::from_secs(1);
+
+/// Ends the hold on the listeners.
+pub(super) async fn open(parts: Arc<Parts>) {
+    let starting = async {
+        leader_known(&parts, STARTING_STEP).await;
+        let is_alone = parts.queue.cluster().borrow().members.len() < 2;
+        while !is_alone && parts.queue.catch_up().await.is_err() {
+            sleep(WAITING_STEP).await;
+        }
+    };
+    // Partitions store mail even while the meta group has no majority.
+    if timeout(PATIENCE, starting).await.is_err() && !health::has_leader(&parts) {
+        parts.ingress.end_hold(true);
+        leader_known(&parts, WAITING_STEP).await;
+        let _late = timeout(PATIENCE, parts.queue.catch_up()).await;
+    }
+    stewardship::open(&parts);
+}
+
+async fn leader_known(parts: &Arc<Parts>, step: Duration) {
+    while !health::has_leader(parts) {
+        sleep(step).await;
+    }
+}
+
+/// Prints `mtad: ready` when mail is accepted for the first time, and until then what the node waits
+/// for. Keeps the status of the service manager current until it is aborted.
+pub(super) async fn report(parts: Arc<Parts>, node: Arc<dyn RuntimePort>) {
+    while parts.ingress.is_on_hold() {
+        sleep(STARTING_STEP).await;
+    }
+    let (mut reported, mut was_ready) = (None, false);
+    loop {
+        let refusing = node.figures().refusing;
+        if reported != Some(refusing) {
+            if !was_ready {
+                print(refusing);
+            }
+            let status = refusing.map_or("ready".to_owned(), |why| format!("not ready: {why}"));
+            health::tell(NotifyState::Status(&status));
+            // The start job ends here even if the node waits for a quorum or a configuration: these
+            // come from commands that run after `systemctl start` has returned.
+            if reported.is_none() {
+                health::tell(NotifyState::Ready);
+            }
+            reported = Some(refusing);
+            was_ready |= refusing.is_none();
+        }
+        sleep(if was_ready { STATUS_STEP } else { WAITING_STEP }).await;
+    }
+}
+
+fn print(refusing: Option<Unready>) {
+    match refusing {
+        None => {
+            info!("mtad ready");
+            say("mtad: ready");
+        }
+        Some(why) => {
+            warn!("mtad is running but accepts no mail yet: {why}");
+            say(format_args!("mtad: not ready: {why}"));
+        }
+    }
+}
