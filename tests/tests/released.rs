@@ -292,7 +292,7 @@ async fn upgrade(trial: &mut Trial, source: Source) -> Result<()> {
     ensure!(judgement.violations.is_empty(), "{:?}", judgement.violations);
     ensure!(figures.accepted > 500 && figures.bounced > 0 && figures.duplicates == 0);
     for node in 0..3 {
-        ensure!(!trial.cluster.log(node).contains(" damaged "), "node {node} reported damage");
+        ensure!(trial.cluster.damage_reports(node).is_empty(), "node {node} reported damage");
     }
 
     trial.cluster.terminate(1).await?;

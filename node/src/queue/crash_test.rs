@@ -66,16 +66,16 @@ async fn submit_and_deliver(queue: &Queue, id: u128) {
 }
 
 #[test]
+#[ignore = "not a test: the child process that the crash test starts and kills"]
 fn the_process_that_is_killed() {
-    let (Some(dir), Some(first)) = (std::env::var_os(DIR), std::env::var_os(FIRST)) else {
-        return;
-    };
+    let (dir, first) = (std::env::var_os(DIR).unwrap(), std::env::var_os(FIRST).unwrap());
     child(Path::new(&dir), first.to_str().unwrap().parse().unwrap());
 }
 
 fn start(dir: &Path, first: u128) -> Child {
     Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "queue::crash_test::the_process_that_is_killed", "--nocapture"])
+        .arg("--ignored")
         .env(DIR, dir)
         .env(FIRST, first.to_string())
         .stdout(Stdio::piped())

@@ -194,6 +194,16 @@ impl Cluster {
         String::from_utf8_lossy(&log.unwrap_or_default()).into_owned()
     }
 
+    /// The lines of a node's log that report a damaged file.
+    #[must_use]
+    pub fn damage_reports(&self, number: u8) -> Vec<String> {
+        let is_report = |line: &&str| {
+            let words: Vec<_> = line.split(' ').collect();
+            words.windows(3).any(|three| three[0] == "damaged" && three[2] == "file")
+        };
+        self.log(number).lines().filter(is_report).map(str::to_owned).collect()
+    }
+
     /// The configuration that all share.
     #[must_use]
     pub fn shared(&self) -> &str {

@@ -17,6 +17,8 @@ use crate::node::{EarlyExit, eventually, program};
 use crate::{parcel, programs};
 
 const NODE: u8 = 0;
+/// A damaged page costs the rest of its 32 KiB block of the log, and the writes that span it.
+const MAX_LOST_BY_A_PAGE: usize = 25;
 /// How long rows may take from the queue to the accounting file.
 const ROWS_TIME: Duration = Duration::from_secs(30);
 
@@ -25,13 +27,17 @@ pub(super) async fn run(stage: &mut Stage, file: File, fault: Fault) -> Result<J
     let earlier_rows = crate::trial::read(&directory)?;
     let damaged = stage.damage(NODE, file, fault).await?;
     let needs_salvage = matches!(file, File::Log | File::Table | File::Manifest | File::Current);
+    let is_cut = matches!(fault, Fault::Truncate | Fault::Delete);
     let mut reported_loss = false;
     if let Some(status) = start(stage, &damaged, needs_salvage).await? {
         // The store does not open without all of its blob files.
-        let lacks_blob = file == File::Blob && matches!(fault, Fault::Truncate | Fault::Delete);
+        let lacks_blob = file == File::Blob && is_cut;
         ensure!(needs_salvage || lacks_blob, "the node exited: {}", stderr(&directory));
         check_refusal(stage, &damaged, status)?;
-        reported_loss = salvage(&directory).await? && needs_salvage;
+        let lists_losses = salvage(&directory, &damaged).await?;
+        // Nothing can tell what the missing part of a file held; the report names the file.
+        let lacks_rows = is_cut && matches!(file, File::Log | File::Table);
+        reported_loss = needs_salvage && (lists_losses || lacks_rows);
         // Results may be lost too, so any earlier delivery may be repeated.
         stage.trial.note("salvage", None, At::ZERO);
         stage.trial.cluster.restart(NODE).await.context("after the salvage")?;
@@ -42,6 +48,11 @@ pub(super) async fn run(stage: &mut Stage, file: File, fault: Fault) -> Result<J
     let bounces = needless_bounces(&history, &damaged, reported_loss);
     let mut judgement = judge_survivors(history, reported_loss);
     judgement.violations.extend(bounces);
+    let lost = judgement.figures.lost_and_reported;
+    if file == File::Log && !is_cut && lost > MAX_LOST_BY_A_PAGE {
+        let what = format!("{lost} messages are lost with one page of the log");
+        judgement.violations.push(Violation::new(Law::NothingLost, what));
+    }
     Ok(judgement)
 }
 
@@ -75,8 +86,8 @@ fn check_refusal(stage: &Stage, damaged: &Damaged, status: ExitStatus) -> Result
     Ok(())
 }
 
-/// Runs `mtad --salvage`. Returns whether its report says that something is lost.
-async fn salvage(directory: &Path) -> Result<bool> {
+/// Runs `mtad --salvage`. Returns whether its report lists a loss.
+async fn salvage(directory: &Path, damaged: &Damaged) -> Result<bool> {
     let (mtad, cwd) = (program("mtad").display().to_string(), directory.display().to_string());
     let words = ["--chdir", &cwd, &mtad, "--config", "config", "--salvage"];
     let report = programs::run("env", &words).await?;
@@ -84,7 +95,9 @@ async fn salvage(directory: &Path) -> Result<bool> {
     let mut spool = std::fs::read_dir(directory.join("spool"))?.flatten();
     let has_copy = spool.any(|e| e.file_name().to_string_lossy().starts_with("store.damaged-"));
     ensure!(has_copy, "the salvage kept no copy of the store: {report}");
-    Ok(report.contains("lost"))
+    ensure!(report.contains(&damaged.name), "the report does not name the file: {report}");
+    let (_, losses) = report.split_once("Known losses:").context("the report has no losses")?;
+    Ok(!losses.trim_start().starts_with("none"))
 }
 
 /// Delivers the queue. With `is_lossy`, the accounting files may be damaged or written again, so

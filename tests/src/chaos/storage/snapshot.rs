@@ -140,9 +140,8 @@ pub(super) async fn run(stage: &mut Stage, interruption: Interruption) -> Result
     cluster.restart(node).await?;
     stage.wait_redundant(started).await?;
     for node in 0..3 {
-        let log = stage.trial.cluster.log(node);
-        let report = log.lines().find(|line| line.contains(" damaged "));
-        ensure!(report.is_none(), "the interruption damaged node {node}: {report:?}");
+        let reports = stage.trial.cluster.damage_reports(node);
+        ensure!(reports.is_empty(), "the interruption damaged node {node}: {reports:?}");
     }
     stage.deliver_from(receiver).await
 }

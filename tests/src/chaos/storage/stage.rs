@@ -160,8 +160,7 @@ impl Stage {
     /// Proves that the replicas of `repaired` are good: another node is killed, so that nothing
     /// commits without `repaired`, which then leads every partition and delivers the queue.
     pub(super) async fn deliver_from(&mut self, repaired: u8) -> Result<Judgement> {
-        let reports = |log: String| log.lines().filter(|line| line.contains(" damaged ")).count();
-        let reports_before = reports(self.trial.cluster.log(repaired));
+        let known = self.trial.cluster.damage_reports(repaired).len();
         let other = (repaired + 1) % 3;
         self.trial.kill(other).await?;
         let cluster = &self.trial.cluster;
@@ -177,8 +176,8 @@ impl Stage {
         let by_repaired = |transaction: &Transaction| transaction.node == Some(repaired);
         let first = self.trial.ledger.first_taken(resumed_at, by_repaired);
         ensure!(first.is_some(), "the repaired node delivered nothing");
-        let reports_after = reports(cluster.log(repaired));
-        ensure!(reports_after == reports_before, "the repaired node found more damage");
+        let more = cluster.damage_reports(repaired).split_off(known);
+        ensure!(more.is_empty(), "the repaired node found more damage: {more:?}");
         cluster.wait_audited().await?;
 
         // The accounting files of all three nodes are compared.
