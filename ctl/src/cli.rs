@@ -25,6 +25,7 @@ pub(crate) use self::show::{
 pub(crate) use self::source::{Disable, Enable};
 pub(crate) use self::tls::{ShowTls, Tls};
 use crate::commands::audit::Audit;
+use crate::commands::backup::{Backup, Restore};
 use crate::commands::cert::Cert;
 use crate::commands::cluster::Cluster;
 use crate::commands::dkim::Dkim;
@@ -219,6 +220,10 @@ pub(crate) enum Command {
                             mtactl config history"
     )]
     Config(Config),
+    /// Save all replicated state except queued mail to a file
+    Backup(Backup),
+    /// Bring the state in a backup into this cluster
+    Restore(Restore),
     /// The same as `config check`, by its name in PowerMTA
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl test config")]

@@ -23,7 +23,9 @@ use tonic::{Request, Status};
 use crate::error::Error;
 
 /// The administration service of a node.
-pub(crate) type Client = AdminClient<InterceptedService<Channel, Say>>;
+pub(crate) type Client = AdminClient<Connection>;
+/// A connection to a node, for any of its services.
+pub(crate) type Connection = InterceptedService<Channel, Say>;
 
 /// Says in each request which version of the protocol this program speaks, and whether the answer
 /// is to be about the asked node alone.
@@ -96,6 +98,11 @@ impl Target {
 
 /// Connects to the node; `local` to ask it about itself alone.
 pub(crate) async fn connect(target: &Target, local: bool) -> Result<Client, Error> {
+    Ok(AdminClient::new(open(target, local).await?).max_decoding_message_size(REPLY_BYTES))
+}
+
+/// The same, without choosing a service.
+pub(crate) async fn open(target: &Target, local: bool) -> Result<Connection, Error> {
     match target {
         Target::Socket(path) => {
             let place = path.display().to_string();
@@ -193,7 +200,7 @@ fn config(pem: &[u8]) -> Result<ClientConfig, String> {
 }
 
 /// Speaks gRPC over a connection that is made.
-async fn speak<S>(place: String, stream: S, local: bool) -> Result<Client, Error>
+async fn speak<S>(place: String, stream: S, local: bool) -> Result<Connection, Error>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -209,8 +216,7 @@ where
         .connect_with_connector(connector)
         .await
         .map_err(|error| Error::Unreachable { place, reason: error.to_string() })?;
-    let client = AdminClient::with_interceptor(channel, Say { local });
-    Ok(client.max_decoding_message_size(REPLY_BYTES))
+    Ok(InterceptedService::new(channel, Say { local }))
 }
 
 /// What to do about a socket that cannot be opened.

@@ -13,6 +13,9 @@ pub mod xml;
 /// Which profile of a node at work the compiler had (`deploy/profile`). Development builds have none.
 pub const PROFILE: Option<&str> = option_env!("CONVOY_PROFILE");
 
+/// The largest backup file.
+pub const MAX_BACKUP_BYTES: usize = 256 << 20;
+
 /// The packages by their names, as generated code refers to them.
 #[allow(unreachable_pub, reason = "what is meant for others is named below")]
 mod convoy {
@@ -36,6 +39,7 @@ mod convoy {
     packages! {
         accounting: "convoy.accounting.v1",
         admin: "convoy.admin.v1",
+        backup: "convoy.backup.v1",
         egress: "convoy.egress.v1",
         indoubt: "convoy.indoubt.v1",
         join: "convoy.join.v1",
@@ -50,6 +54,8 @@ mod convoy {
 pub use convoy::accounting::v1 as accounting;
 /// `convoy.admin.v1`: what `mtactl` asks of a node.
 pub use convoy::admin::v1 as admin;
+/// `convoy.backup.v1`: backups of the replicated state.
+pub use convoy::backup::v1 as backup;
 /// `convoy.egress.v1`: connections from source addresses that exist on another node.
 pub use convoy::egress::v1 as egress;
 /// `convoy.indoubt.v1`: attempts whose result is not known yet.

@@ -4,6 +4,7 @@ mod acct;
 mod answers;
 pub(crate) mod audit;
 mod authority;
+pub(crate) mod backup;
 pub(crate) mod cert;
 pub(crate) mod cluster;
 mod config;
@@ -41,7 +42,7 @@ pub(crate) mod why;
 mod without;
 
 use crate::cli::{Acct, Cli, Command, Config, Rotate, Show, Sort, Test};
-use crate::client::{Target, connect};
+use crate::client::{Target, connect, open};
 use crate::error::Error;
 use crate::output::Output;
 
@@ -49,13 +50,20 @@ type Done = Result<(), Error>;
 
 /// Does what the command line says.
 pub(crate) async fn run(cli: Cli, output: &mut Output) -> Done {
+    let target = || Target::of(cli.socket.clone(), cli.node.clone(), cli.credentials.clone());
     let client = match &cli.command {
         Command::Completions { shell } => return shell::completions(*shell, output),
         Command::Man => return shell::manual(output),
         Command::Acct(Acct::Find(options)) => return find::find(output, options),
         Command::Acct(Acct::Stats(options)) => return stats::stats(output, options),
         Command::Tlsrpt(tlsrpt::Tlsrpt::Show { file }) => return tlsrpt::show(output, file),
-        _ => connect(&Target::of(cli.socket, cli.node, cli.credentials)?, cli.local).await?,
+        Command::Backup(options) => {
+            return backup::backup(open(&target()?, cli.local).await?, output, options).await;
+        }
+        Command::Restore(options) => {
+            return backup::restore(open(&target()?, cli.local).await?, output, options).await;
+        }
+        _ => connect(&target()?, cli.local).await?,
     };
     match cli.command {
         Command::Status | Command::Show(Show::Status) => status::status(client, output).await,
@@ -122,8 +130,10 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> Done {
         Command::Sts(what) => sts::run(client, output, what).await,
         Command::Dkim(what) => dkim::run(client, output, what).await,
         Command::Tlsrpt(what) => tlsrpt::run(client, output, what).await,
-        // Answered above, without a node.
-        Command::Completions { .. }
+        // Answered above.
+        Command::Backup(_)
+        | Command::Restore(_)
+        | Command::Completions { .. }
         | Command::Man
         | Command::Acct(Acct::Find(_) | Acct::Stats(_)) => Ok(()),
     }

@@ -59,11 +59,7 @@ fn tell(output: &Output, reply: &ConfigPushReply) -> Done {
     let verdict = verdict(reply);
     let answer = Answer {
         text: text(reply),
-        data: json!({
-            "outcome": outcome(reply),
-            "version": reply.version,
-            "member": reply.members.iter().map(member_json).collect::<Vec<_>>(),
-        }),
+        data: data(reply),
         message: verdict.clone().unwrap_or_default(),
     };
     match verdict {
@@ -72,8 +68,16 @@ fn tell(output: &Output, reply: &ConfigPushReply) -> Done {
     }
 }
 
+pub(super) fn data(reply: &ConfigPushReply) -> Value {
+    json!({
+        "outcome": outcome(reply),
+        "version": reply.version,
+        "member": reply.members.iter().map(member_json).collect::<Vec<_>>(),
+    })
+}
+
 /// What has become of it, in a sentence; an error when it is not what was asked for.
-fn verdict(reply: &ConfigPushReply) -> Result<String, String> {
+pub(super) fn verdict(reply: &ConfigPushReply) -> Result<String, String> {
     let version = reply.version;
     match reply.outcome() {
         ConfigOutcome::Pushed => running(reply),
@@ -129,7 +133,7 @@ fn nodes(n: usize, verb: &str) -> String {
 }
 
 /// Each finding once, with the nodes that have it; then what else there is to say of nodes.
-fn text(reply: &ConfigPushReply) -> String {
+pub(super) fn text(reply: &ConfigPushReply) -> String {
     let mut found: Vec<(&Diagnostic, Vec<String>)> = Vec::new();
     for member in &reply.members {
         for diagnostic in &member.diagnostics {

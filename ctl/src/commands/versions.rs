@@ -79,13 +79,20 @@ pub(super) async fn show(
 ) -> Done {
     let request = ConfigShowRequest { version: version.unwrap_or(0), secrets };
     let reply = client.config_show(request).await?.into_inner();
+    if reply.files.len() > 1 && reply.flattened.is_empty() && !output.is_for_programs() {
+        eprintln!(
+            "mtactl: warning: this lists the files one after another and cannot be pushed: they are \
+             too large as one file, or mtad is older than mtactl. --json gives them separately"
+        );
+    }
     Ok(output.answer(&render_show(&reply))?)
 }
 
-/// One file as it is, so that it can be written to a file; of several each under its name.
+/// A text that can be pushed again. If the node could not make one, each file under its name.
 fn render_show(reply: &ConfigShowReply) -> Answer {
     let text = match reply.files.as_slice() {
         [only] => only.text.clone(),
+        _ if !reply.flattened.is_empty() => reply.flattened.clone(),
         files => files.iter().map(|f| format!("# ---- {}\n{}\n", f.name, f.text)).collect(),
     };
     let mut data = reply.version.as_ref().map_or_else(|| json!({}), version_json);
@@ -200,9 +207,12 @@ version          pushed  by     comment
             version: Some(version(7, "")),
             active: true,
             files: vec![file("a.conf", "x\n")],
+            flattened: String::new(),
         };
         assert_eq!(human(&render_show(&reply)), "x\n");
         reply.files.push(file("b.conf", "y\n"));
         assert_eq!(human(&render_show(&reply)), "# ---- a.conf\nx\n\n# ---- b.conf\ny\n\n");
+        reply.flattened = "x\ny\n".to_owned();
+        assert_eq!(human(&render_show(&reply)), "x\ny\n");
     }
 }

@@ -12,6 +12,7 @@ mod acct_rows;
 mod api_version;
 mod audit;
 mod authority;
+pub mod backup;
 mod caller;
 pub mod certificates;
 mod cluster;

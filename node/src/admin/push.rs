@@ -229,7 +229,7 @@ async fn earlier(ports: &Ports, pushed: Configuration) -> Option<u64> {
 }
 
 /// All members, this one first, and then in the order of their numbers.
-async fn verify_everywhere(
+pub(super) async fn verify_everywhere(
     ports: &Ports,
     cluster: &Cluster,
     bundle: &Bundle,
@@ -276,7 +276,11 @@ async fn verify_there(
 }
 
 /// Fills in what each member that answered runs with, once it has tried the version.
-async fn await_everywhere(ports: &Ports, version: u64, members: &mut [proto::ConfigMember]) {
+pub(super) async fn await_everywhere(
+    ports: &Ports,
+    version: u64,
+    members: &mut [proto::ConfigMember],
+) {
     let me = ports.meta.me().0;
     let wait_ms = u32::try_from(SWITCH_DEADLINE.as_millis()).unwrap_or(u32::MAX);
     let request = proto::ConfigAwaitRequest { version, wait_ms };

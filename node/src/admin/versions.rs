@@ -6,6 +6,7 @@ use tonic::Status;
 use super::difference::{self, Side};
 use super::push::{bundle, missing};
 use super::service::Ports;
+use crate::config::Bundle;
 use crate::queue::cluster::{Configuration, VersionNote};
 
 /// A version with its text.
@@ -39,14 +40,18 @@ pub(super) async fn show(
         author: configuration.author,
         comment: configuration.comment,
     };
-    let shown = |(name, text): (String, String)| proto::ConfigFile {
-        text: if request.secrets { text } else { difference::hidden(&text) },
-        name,
+    let shown = |(name, text): (String, String)| {
+        (name, if request.secrets { text } else { difference::hidden(&text) })
     };
+    let files: Vec<_> = configuration.files.into_iter().map(shown).collect();
+    let several = Bundle::new(files.clone()).ok().filter(|bundle| bundle.files().len() > 1);
+    let flattened = tokio::task::spawn_blocking(move || several?.flattened()).await;
+    let flattened = flattened.map_err(|error| Status::internal(error.to_string()))?;
     Ok(proto::ConfigShowReply {
         active: version.version == active,
         version: Some(version),
-        files: configuration.files.into_iter().map(shown).collect(),
+        files: files.into_iter().map(|(name, text)| proto::ConfigFile { name, text }).collect(),
+        flattened: flattened.unwrap_or_default(),
     })
 }
 

@@ -10,7 +10,7 @@ use super::parser;
 use super::source::{Files, normalized};
 
 /// All files of a bundle together have at most this many bytes.
-const MAX_BUNDLE_BYTES: usize = 2 * 1024 * 1024;
+pub(super) const MAX_BUNDLE_BYTES: usize = 2 * 1024 * 1024;
 /// A bundle has at most this many files.
 const MAX_BUNDLE_FILES: usize = 1_000;
 

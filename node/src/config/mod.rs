@@ -26,6 +26,7 @@ pub mod directive;
 pub mod directives;
 pub mod domain_keys;
 mod domains;
+mod flatten;
 pub mod groups;
 pub mod host_limits;
 mod lexer;

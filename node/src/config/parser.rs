@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use super::diagnostic::{Diagnostic, Diagnostics, did_you_mean};
 use super::directive::{Scope, TagArgument};
+use super::flatten;
 use super::lexer::{self, MAX_LINE_BYTES, Tag};
 use super::position::{Position, SourceLine, Text};
 use super::source::{Files, normalized, resolve};
 
 /// Files may include files this deep.
-const MAX_INCLUDE_DEPTH: usize = 16;
+pub(super) const MAX_INCLUDE_DEPTH: usize = 16;
 /// Pattern lists may stand in each other this deep.
 const MAX_LIST_DEPTH: usize = 16;
 /// All included files together have at most this many lines.
@@ -130,7 +131,10 @@ impl Parser<'_> {
             if is_keyword(&statement, "domain-macro") {
                 statement.continued = self.continuation(&statement.rest, &mut lines);
             } else if here.is_some_and(|here| names_text(&statement, here)) {
-                statement.continued = self.named_text(&statement.rest);
+                statement.continued = match flatten::embedded(&mut lines) {
+                    Some(text) => self.text_of(text),
+                    None => self.named_text(&statement.rest),
+                };
             }
             let body = open.last_mut().map_or(&mut items, |o| &mut o.body);
             if is_keyword(&statement, "include") {
@@ -291,16 +295,17 @@ impl Parser<'_> {
             String::from_utf8(content).map_err(|_| "it is not UTF-8".to_owned())
         });
         match content {
-            Ok(content) => {
-                let lines = lexer::lines(&path, &content).into_iter();
-                lines.filter(|line| self.fits(line)).map(Text::of_line).collect()
-            }
+            Ok(content) => self.text_of(lexer::lines(&path, &content)),
             Err(error) => {
                 let message = format!("{} cannot be read: {error}", path.display());
                 self.diagnostics.error(&token.text, message);
                 Vec::new()
             }
         }
+    }
+
+    fn text_of(&mut self, lines: Vec<Arc<SourceLine>>) -> Vec<Text> {
+        lines.into_iter().filter(|line| self.fits(line)).map(Text::of_line).collect()
     }
 
     fn include(&mut self, statement: &Statement, here: Option<Scope>) -> Vec<Item> {

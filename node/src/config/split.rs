@@ -337,7 +337,7 @@ fn list_extent(lines: &[Line]) -> usize {
 }
 
 /// Directives whose files are parts of the configuration.
-const NAME_FILES: [&str; 5] = [
+pub(super) const NAME_FILES: [&str; 5] = [
     "include",
     "address-file",
     "body-pattern-file",

@@ -28,6 +28,7 @@ use tokio::sync::Semaphore;
 pub use validating::{AnchorsError, anchors};
 
 use super::{DnsError, Family, Mx, Resolve};
+use crate::descriptors::{self, Consumer};
 
 /// Why a resolver cannot be made.
 #[derive(Debug, thiserror::Error)]

@@ -9,6 +9,7 @@
 pub mod activity;
 mod apply;
 pub mod audit;
+pub mod backup;
 mod barrier;
 pub mod cluster;
 pub mod codec;

@@ -23,6 +23,7 @@ use crate::cluster::credentials::Credentials;
 use crate::cluster::doubt::InDoubtService;
 use crate::cluster::gate::{Gate, Need};
 use crate::cluster::join;
+use crate::id::Role;
 use crate::queue::Queue;
 use crate::queue::door::Meta as _;
 
@@ -91,6 +92,7 @@ fn services(parts: &Arc<Parts>, asked: &Arc<admin::Ports>) -> Routes {
         .add_service(parts.tunnels.server())
         .add_service(RepeatsService::server(Arc::clone(&parts.ingress)))
         .add_service(admin::server(admin::Service::new(Arc::clone(asked))))
+        .add_service(admin::backup::server(Arc::clone(asked), Arc::clone(&parts.queue)))
         .add_service(join::server(parts.queue.clone(), partitions));
     services.routes()
 }
@@ -102,6 +104,7 @@ fn need(path: &str) -> Need {
         (Some("convoy.admin.v1.Admin"), Some(call)) => {
             access::role_for(call).map_or(Need::Node, Need::Role)
         }
+        (Some("convoy.backup.v1.Backups"), Some(_)) => Need::Role(Role::Admin),
         (Some("convoy.join.v1.Join"), Some(_)) => Need::Nothing,
         _ => Need::Node,
     }
@@ -238,7 +241,6 @@ async fn follow(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::Role;
 
     #[test]
     fn calls_need_what_they_need() {
@@ -250,6 +252,8 @@ mod tests {
             ("/convoy.admin.v1.Admin/ConfigPush", Need::Role(Role::Admin)),
             ("/convoy.admin.v1.Admin/ConfigVerify", Need::Node),
             ("/convoy.admin.v1.Admin", Need::Node),
+            ("/convoy.backup.v1.Backups/Save", Need::Role(Role::Admin)),
+            ("/convoy.backup.v1.Backups/Restore", Need::Role(Role::Admin)),
             ("/convoy.peer.v1.Peer/Append", Need::Node),
             ("/convoy.accounting.v1.AccountingCollector/Collect", Need::Node),
             ("/convoy.egress.v1.Egress/Open", Need::Node),

@@ -94,9 +94,9 @@ impl Node {
         let probes = health::start_probes(&parts, &asked).await?;
         let socket = parts.started_with.server.admin_socket.clone();
         let announced = begin_to_serve(&parts, &asked, &mut tasks);
-        let accounting = Arc::clone(&parts.accounting);
+        let (accounting, queue) = (Arc::clone(&parts.accounting), Arc::clone(&parts.queue));
         let rpc = runtime
-            .spawn(async move { Rpc::start(socket, asked, &accounting).await })
+            .spawn(async move { Rpc::start(socket, asked, &accounting, queue).await })
             .await
             .context("the runtime ended")??;
         Ok(Self { parts, tasks, rpc, cluster, stewardship, probes, announced, web, dummy })

@@ -18,6 +18,7 @@ use super::admin_clients;
 use crate::accounting::{Accounting, Connect, NoCollector};
 use crate::admin;
 use crate::id::{GroupId, NodeId};
+use crate::queue::Queue;
 use crate::queue::door::Meta;
 use crate::queue::raft::Peers;
 
@@ -73,10 +74,12 @@ impl Rpc {
         path: PathBuf,
         ports: Arc<admin::Ports>,
         accounting: &Accounting,
+        queue: Arc<Queue>,
     ) -> Result<Self> {
         let listener = admin::socket::bind(&path).await?;
         let (stop, mut stopped) = watch::channel(false);
         let router = Server::builder()
+            .add_service(admin::backup::server(Arc::clone(&ports), queue))
             .add_service(admin::server(admin::Service::new(ports)))
             .add_service(accounting.service());
         let served =

@@ -1,7 +1,9 @@
 //! The machine of group `meta`: the operator's switches, and what is known of the cluster.
 
 mod authorities;
+mod export;
 mod passes;
+mod restore;
 mod restraints;
 mod roster;
 mod rows;
@@ -24,7 +26,11 @@ use super::machine::{
 use super::model::Switches;
 use super::switch::{SwitchChange, Switched};
 
+pub(crate) use export::export;
+pub(crate) use roster::VERSIONS;
 pub(crate) use rows::{tls_day, tls_days_end, version_row, warm_ups};
+pub(crate) use tls::is_kept as is_kept_tls_day;
+pub(crate) use warm_up::{is_kept as is_kept_warm_up, merged as merged_warm_up};
 
 const SWITCHES: &[u8] = b"switches";
 

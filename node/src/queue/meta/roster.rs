@@ -11,7 +11,7 @@ use convoy_proto::storage::cluster_change::{
 };
 use prost::Message;
 
-use super::{decode, passes, restraints, rows, tls, warm_up};
+use super::{decode, passes, restore, restraints, rows, tls, warm_up};
 use crate::clock::Timestamp;
 use crate::id::{GroupId, NodeId};
 use crate::queue::cluster::{
@@ -22,7 +22,7 @@ use crate::queue::format::Formats;
 use crate::queue::machine::{Answer, Changes, MachineError, Table, View};
 
 /// Versions of the configuration that are kept.
-const VERSIONS: usize = 50;
+pub(crate) const VERSIONS: usize = 50;
 /// Join tokens that wait.
 const TOKENS: usize = 256;
 /// Hosts with broken TLS that are remembered.
@@ -185,6 +185,7 @@ impl Roster {
             Kind::ClaimReport(claim) => tls::claim(&mut self.cluster, at, &claim, changes)?,
             Kind::EndReport(end) => tls::end(&mut self.cluster, at, &end, changes)?,
             Kind::Restrain(said) => restraints::restrain(&mut self.cluster, at, said, changes)?,
+            Kind::Restore(part) => restore::apply(&mut self.cluster, at, part, changes)?,
             // Nothing of it is shown with the cluster.
             Kind::ClaimWarmUp(claim) => return warm_up::claim(at, &claim, changes),
         };

@@ -102,9 +102,7 @@ pub(super) fn count(
     let today = day_of(Timestamp(at.proposed_at));
     let mut shown = expire(cluster, today, changes);
     for more in told.days {
-        let sound =
-            more.day <= today.saturating_add(1) && more.day.saturating_add(KEEP_DAYS) > today;
-        if !sound || !is_domain(&more.domain) {
+        if !is_kept(more.day, today) || !is_domain(&more.domain) {
             continue;
         }
         let key = (more.day, more.domain.clone());
@@ -128,6 +126,20 @@ pub(super) fn count(
         }
     }
     Ok((Answer::Done, shown))
+}
+
+/// Are counts of `day` still taken `today`?
+pub(crate) const fn is_kept(day: u32, today: u32) -> bool {
+    day <= today.saturating_add(1) && day.saturating_add(KEEP_DAYS) > today
+}
+
+/// Adds a day of a backup, unless the cluster has counted that day and domain itself.
+pub(super) fn restore(cluster: &mut Cluster, at: At, day: &TlsDay, changes: &mut dyn Changes) {
+    let is_new = !cluster.tls_days.contains_key(&(day.day, day.domain.clone()));
+    let fits = cluster.tls_days.len() < DAYS && is_domain(&day.domain);
+    if is_new && fits && is_kept(day.day, day_of(Timestamp(at.proposed_at))) {
+        put_day(cluster, day, changes);
+    }
 }
 
 /// Forgets days that are long over. True when there were any.

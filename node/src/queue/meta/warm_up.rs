@@ -47,6 +47,38 @@ pub(super) fn claim(
     Ok(Answer::Number(part))
 }
 
+/// Was the pair used recently enough to be remembered on this day?
+pub(crate) const fn is_kept(row: &WarmUp, today: u32) -> bool {
+    row.day.saturating_add(KEEP_DAYS) >= today
+}
+
+/// Adds a row of a backup, unless there are too many pairs.
+pub(super) fn restore(saved: WarmUp, changes: &mut dyn Changes) -> Result<(), MachineError> {
+    if saved.domain.len() + saved.vmta.len() > NAMES_BYTES {
+        return Ok(());
+    }
+    // Day 0 expires nothing.
+    let tally = up_to_date(0, changes)?;
+    let key = rows::warm_up(&saved.domain, &saved.vmta);
+    let row = match changes.get(Table::State, &key)? {
+        Some(known) => merged(&decode(&known)?, &saved),
+        None if tally.count >= PAIRS => return Ok(()),
+        None => {
+            put_tally(&WarmUpTally { count: tally.count + 1, ..tally }, changes);
+            saved
+        }
+    };
+    changes.put(Table::State, &key, &row.encode_to_vec());
+    Ok(())
+}
+
+/// Two rows of one pair: the earlier start, with the count of the later day, or the higher count of
+/// the same day.
+pub(crate) fn merged(known: &WarmUp, saved: &WarmUp) -> WarmUp {
+    let later = if (saved.day, saved.given) > (known.day, known.given) { saved } else { known };
+    WarmUp { first_day: known.first_day.min(saved.first_day), ..later.clone() }
+}
+
 /// The tally on this day. The first claim of a day removes what was not used for long.
 fn up_to_date(day: u32, changes: &mut dyn Changes) -> Result<WarmUpTally, MachineError> {
     let known = changes.get(Table::State, rows::WARM_UP_TALLY)?;
@@ -57,7 +89,7 @@ fn up_to_date(day: u32, changes: &mut dyn Changes) -> Result<WarmUpTally, Machin
     let mut old = Vec::new();
     each(&*changes, rows::WARM_UPS, |key, value| {
         let row: WarmUp = decode(value)?;
-        if row.day.saturating_add(KEEP_DAYS) < day {
+        if !is_kept(&row, day) {
             old.push(key.to_vec());
         }
         Ok(())

@@ -1,0 +1,181 @@
+//! `backup` and `restore`.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use convoy_proto::MAX_BACKUP_BYTES;
+use convoy_proto::admin::ConfigOutcome;
+use convoy_proto::backup::backups_client::BackupsClient;
+use convoy_proto::backup::{Count, RestoreReply, RestoreRequest, SaveRequest};
+use serde_json::{Value, json};
+
+use super::{Done, push};
+use crate::client::Connection;
+use crate::error::Error;
+use crate::format::{plain, time, time_zoned};
+use crate::output::{Answer, Output};
+
+/// What a reply holds besides the file.
+const REPLY_OVERHEAD: usize = 64 << 10;
+
+/// Options of `backup`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  mtactl backup convoy.backup
+  mtactl --local backup convoy.backup
+
+The file holds the pushed configuration with its history and passwords, pauses, back-off modes,
+disabled sources, warm-up counts and TLS state. It holds no queued mail. --local saves what the
+asked node has, even when no majority of the nodes answers.")]
+pub(crate) struct Backup {
+    /// The file to write, with mode 0600; an existing one is replaced
+    file: PathBuf,
+}
+
+/// Options of `restore`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  mtactl restore convoy.backup
+
+Every node checks the saved configuration first; an error changes nothing. A restore adds and
+overwrites but removes nothing, and can be repeated. Members and the CA stay as they are.")]
+pub(crate) struct Restore {
+    /// A file that `mtactl backup` has written; - for standard input
+    file: PathBuf,
+    /// Restore although some nodes do not answer; they follow when they are back
+    #[arg(long)]
+    skip_unreachable: bool,
+}
+
+pub(super) async fn backup(connection: Connection, output: &Output, options: &Backup) -> Done {
+    let path = &options.file;
+    let failed = |error| file_error(path, &error);
+    let target = replaceable(path).map_err(failed)?;
+    let mut client =
+        BackupsClient::new(connection).max_decoding_message_size(MAX_BACKUP_BYTES + REPLY_OVERHEAD);
+    let reply = client.save(SaveRequest {}).await?.into_inner();
+    write_atomically(&target, &reply.file).map_err(failed)?;
+    let bytes = reply.file.len();
+    let mut message = format!("Wrote {} ({bytes} bytes).", path.display());
+    if reply.saved.iter().any(|count| count.key == "configurations" && count.items == 0) {
+        message += " No configuration has been pushed, so the backup holds none: copy the node's \
+                    own file.";
+    }
+    let data =
+        json!({"file": path.to_string_lossy(), "bytes": bytes, "saved": keyed(&reply.saved)});
+    Ok(output.answer(&Answer { text: lines("Saved", &reply.saved), data, message })?)
+}
+
+pub(super) async fn restore(connection: Connection, output: &Output, options: &Restore) -> Done {
+    let file = read(&options.file).map_err(|error| file_error(&options.file, &error))?;
+    let request = RestoreRequest { file: file.into(), skip_unreachable: options.skip_unreachable };
+    let reply = BackupsClient::new(connection).restore(request).await?.into_inner();
+    let verdict = verdict(&reply);
+    let data = json!({
+        "made": time_zoned(reply.made_at),
+        "restored": keyed(&reply.restored),
+        "notRestored": keyed(&reply.not_restored),
+        "configuration": reply.configuration.as_ref().map(push::data),
+        "operatorToRenew": reply.operators_to_renew,
+    });
+    let answer = Answer { text: text(&reply), data, message: verdict.clone().unwrap_or_default() };
+    match verdict {
+        Ok(_) => Ok(output.answer(&answer)?),
+        Err(message) => Err(output.found(&answer, &message)),
+    }
+}
+
+fn text(reply: &RestoreReply) -> String {
+    let mut text = reply.configuration.as_ref().map(push::text).unwrap_or_default();
+    text += &lines("Restored", &reply.restored);
+    text += &lines("Not restored", &reply.not_restored);
+    if !reply.operators_to_renew.is_empty() {
+        text += &format!(
+            "Credentials of the saved cluster are not valid here. `mtactl cluster operator` makes \
+             new ones for: {}\n",
+            plain(&reply.operators_to_renew.join(", "))
+        );
+    }
+    text
+}
+
+/// The result in a sentence; an error unless everything is restored.
+fn verdict(reply: &RestoreReply) -> Result<String, String> {
+    let any = |counts: &[Count]| counts.iter().any(|count| count.items > 0);
+    let configuration = match &reply.configuration {
+        Some(pushed) if pushed.outcome() == ConfigOutcome::Unreachable => {
+            return Err("Nothing was changed: not every node could check the configuration. \
+                        --skip-unreachable restores without those that do not answer."
+                .to_owned());
+        }
+        Some(pushed) => format!(" {}", push::verdict(pushed)?),
+        None => String::new(),
+    };
+    let made = time(reply.made_at);
+    match (any(&reply.restored), any(&reply.not_restored)) {
+        (_, true) => Err(format!(
+            "The restore is incomplete: the cluster has no room for some items, or they were \
+             changed meanwhile.{configuration}"
+        )),
+        (true, false) => Ok(format!("The backup of {made} is restored.{configuration}")),
+        (false, false) => Ok(format!(
+            "Nothing was changed: the cluster already has all that the backup of {made} can give it."
+        )),
+    }
+}
+
+/// A heading and a line for each kind that has items; nothing when there are none.
+fn lines(heading: &str, counts: &[Count]) -> String {
+    let line = |count: &Count| format!("{:>8}  {}\n", count.items, plain(&count.name));
+    let lines: String = counts.iter().filter(|count| count.items > 0).map(line).collect();
+    if lines.is_empty() { lines } else { format!("{heading}:\n{lines}") }
+}
+
+fn keyed(counts: &[Count]) -> Value {
+    Value::Object(counts.iter().map(|count| (count.key.clone(), count.items.into())).collect())
+}
+
+fn file_error(path: &Path, error: &io::Error) -> Error {
+    Error::Local(format!("{}: {error}", path.display()))
+}
+
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let source: Box<dyn io::Read> =
+        if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
+    let mut bytes = Vec::new();
+    source.take(MAX_BACKUP_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > MAX_BACKUP_BYTES {
+        let most = MAX_BACKUP_BYTES >> 20;
+        return Err(io::Error::other(format!("not a Convoy backup: it is larger than {most} MiB")));
+    }
+    Ok(bytes)
+}
+
+/// The file that a backup to `path` replaces. A rename must not replace a symbolic link or a device.
+fn replaceable(path: &Path) -> io::Result<PathBuf> {
+    let no_file = || io::Error::other("a backup is written to a regular file");
+    match fs::metadata(path) {
+        _ if path == Path::new("-") => Err(no_file()),
+        Ok(existing) if existing.is_file() => fs::canonicalize(path),
+        Ok(_) => Err(no_file()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => std::path::absolute(path),
+        Err(error) => Err(error),
+    }
+}
+
+/// After a crash or an error, the absolute `path` holds either its old content or all of `bytes`.
+fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(format!(".{}.tmp", jiff::Timestamp::now().as_nanosecond()));
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+    let written = file.write_all(bytes).and_then(|()| file.sync_all());
+    if let Err(error) = written.and_then(|()| fs::rename(&temporary, path)) {
+        // The first error is the one to report.
+        let _ = fs::remove_file(&temporary);
+        return Err(error);
+    }
+    File::open(path.parent().unwrap_or(path))?.sync_all()
+}

@@ -1,0 +1,82 @@
+//! The backup file. Pure.
+//!
+//! It consists of [`MAGIC`], the version (4 bytes), the length of the content (8 bytes), the content,
+//! and the SHA-256 of everything before it. Numbers are big-endian.
+
+use prost::Message as _;
+use sha2::{Digest as _, Sha256};
+
+use super::{Backup, check};
+
+/// The largest backup file.
+pub const MAX_FILE_BYTES: usize = convoy_proto::MAX_BACKUP_BYTES;
+
+const MAGIC: &[u8] = b"Convoy backup\n";
+/// The version that is written, and the only one that is read.
+const VERSION: u32 = 1;
+const HEADER_BYTES: usize = MAGIC.len() + 4 + 8;
+const CHECKSUM_BYTES: usize = 32;
+
+/// Why a file cannot be restored or made.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FileError {
+    /// It does not begin like a backup.
+    #[error("the file is not a Convoy backup; `mtactl backup` makes one")]
+    Foreign,
+    /// It is shorter than its header says.
+    #[error("the backup is truncated: it ends after {0} bytes")]
+    Truncated(usize),
+    /// The checksum is wrong.
+    #[error("the backup is damaged: its checksum does not match")]
+    Damaged,
+    /// Another version of the program wrote it.
+    #[error("the backup has file version {0}, and this mtad reads version {VERSION}")]
+    Version(u32),
+    /// The checksum is right, but no node would have written this content.
+    #[error("the backup is invalid: {0}")]
+    Invalid(String),
+    /// The state does not fit into a file.
+    #[error("a backup holds at most {} MiB", MAX_FILE_BYTES >> 20)]
+    TooLarge,
+}
+
+/// The file that holds `backup`.
+///
+/// # Errors
+///
+/// When it would be larger than [`MAX_FILE_BYTES`].
+pub fn encode(backup: &Backup) -> Result<Vec<u8>, FileError> {
+    let length = backup.encoded_len();
+    if HEADER_BYTES + length + CHECKSUM_BYTES > MAX_FILE_BYTES {
+        return Err(FileError::TooLarge);
+    }
+    let mut file = [MAGIC, &VERSION.to_be_bytes(), &(length as u64).to_be_bytes()].concat();
+    file.extend(backup.encode_to_vec());
+    let checksum = Sha256::digest(&file);
+    file.extend_from_slice(&checksum);
+    Ok(file)
+}
+
+/// The content of a file, checked so that every item of it can be proposed.
+///
+/// # Errors
+///
+/// See [`FileError`].
+pub fn decode(file: &[u8]) -> Result<Backup, FileError> {
+    let truncated = || FileError::Truncated(file.len());
+    let rest = file.strip_prefix(MAGIC).ok_or(FileError::Foreign)?;
+    let (version, rest) = rest.split_first_chunk().ok_or_else(truncated)?;
+    let (length, rest) = rest.split_first_chunk().ok_or_else(truncated)?;
+    let (content, checksum) = rest.split_last_chunk::<CHECKSUM_BYTES>().ok_or_else(truncated)?;
+    if Sha256::digest(&file[..file.len() - CHECKSUM_BYTES])[..] != checksum[..] {
+        let is_short = (content.len() as u64) < u64::from_be_bytes(*length);
+        return Err(if is_short { truncated() } else { FileError::Damaged });
+    }
+    match u32::from_be_bytes(*version) {
+        VERSION => {}
+        other => return Err(FileError::Version(other)),
+    }
+    let backup = Backup::decode(content).map_err(|error| FileError::Invalid(error.to_string()))?;
+    check::check(&backup).map_err(FileError::Invalid)?;
+    Ok(backup)
+}

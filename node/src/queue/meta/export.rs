@@ -1,0 +1,35 @@
+//! Turns the rows of the meta group into the content of a backup.
+//!
+//! Members, placements, join tokens, the CA and the secrets of session tickets are left out: they
+//! describe the machines of one cluster, and a new cluster has its own.
+
+use convoy_proto::backup::Backup;
+use convoy_proto::storage as proto;
+
+use super::{SWITCHES, decode, rows};
+use crate::queue::machine::{MachineError, Row};
+
+/// The backup of a state, given all of its rows in the order of their keys.
+pub(crate) fn export(state: Vec<Row>) -> Result<Backup, MachineError> {
+    let mut backup = Backup::default();
+    for row in state {
+        let value = &row.value[..];
+        match &row.key[..] {
+            SWITCHES => {
+                let switches: proto::Switches = decode(value)?;
+                backup.paused_queues = switches.paused_queues;
+                backup.paused_jobs = switches.paused_jobs;
+            }
+            rows::IDENTITY => backup.cluster_id = decode::<proto::ClusterIdentity>(value)?.id,
+            key if key.starts_with(rows::VERSIONS) => backup.configurations.push(decode(value)?),
+            key if key.starts_with(rows::WORDS) => backup.restraints.push(decode(value)?),
+            key if key.starts_with(rows::WARM_UPS) => backup.warm_ups.push(decode(value)?),
+            key if key.starts_with(rows::STS) => backup.sts_policies.push(decode(value)?),
+            key if key.starts_with(rows::BROKEN) => backup.broken_tls.push(decode(value)?),
+            key if key.starts_with(rows::TLS_DAYS) => backup.tls_days.push(decode(value)?),
+            key if key.starts_with(rows::PASSES) => backup.operators.push(decode(value)?),
+            _ => {}
+        }
+    }
+    Ok(backup)
+}

@@ -1,0 +1,177 @@
+//! `mtactl backup` and `restore`, and `config show` as a file that can be pushed again.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use anyhow::{Context, Result, bail, ensure};
+use convoy_tests::cluster::{Cluster, Plan};
+use convoy_tests::node::{Node, eventually, program};
+use convoy_tests::programs::try_run;
+use convoy_tests::sink::{Behaviour, Sink, Tls};
+use serde_json::Value;
+use tempfile::TempDir;
+
+const MAIN: &str = "include conf.d/*.conf\n<smtp-user a>\n password s3cret\n</smtp-user>\n\
+                    <address-list known>\n address-file lists/known\n</address-list>\n";
+const MTAS: &str = "<source 0/0>\n always-allow-relaying yes\n default-virtual-mta warm\n</source>\n\
+                    <virtual-mta warm>\n smtp-source-host 127.0.0.7 warm.example\n\
+                    cold-virtual-mta cold\n<domain *>\n max-cold-virtual-mta-msg 3/d,9/d\n</domain>\n\
+                    </virtual-mta>\n<virtual-mta cold>\n</virtual-mta>\n";
+
+/// Writes a configuration of several files; gives the path of the main one.
+fn configuration(directory: &Path, more: &str) -> Result<String> {
+    let files = [
+        ("cluster.conf", MAIN),
+        ("conf.d/mtas.conf", MTAS),
+        ("conf.d/more.conf", more),
+        ("lists/known", "ann@example.com\n"),
+    ];
+    for (name, text) in files {
+        let path = directory.join(name);
+        std::fs::create_dir_all(path.parent().context("no directory")?)?;
+        std::fs::write(path, text)?;
+    }
+    Ok(directory.join("cluster.conf").display().to_string())
+}
+
+fn failure(result: Result<String>) -> Result<String> {
+    match result {
+        Ok(printed) => bail!("the command did not fail: {printed}"),
+        Err(error) => Ok(error.to_string()),
+    }
+}
+
+/// What a node shows of the state that a backup covers.
+async fn state(cluster: &Cluster, node: u8) -> Result<Vec<Value>> {
+    let mut shown = Vec::new();
+    for command in
+        ["config history", "config show --secrets", "show warmup", "show disabled sources"]
+    {
+        shown.push(cluster.json(node, &command.split(' ').collect::<Vec<_>>()).await?);
+    }
+    Ok(shown)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_is_restored_into_a_new_cluster() -> Result<()> {
+    let (directory, sink) = (TempDir::new()?, Sink::start(Behaviour::new(Tls::NotOffered)).await?);
+    let found = async |name: &str, nodes| {
+        let partitions = "queue-partitions 2\n".to_owned();
+        Cluster::found(Plan::new(nodes, &directory.path().join(name), partitions)).await
+    };
+    let file = directory.path().join("convoy.backup").display().to_string();
+    let mut old = found("old", 2).await?;
+    let route = format!("<domain *>\n smtp-hosts [127.0.0.1]:{}\n</domain>\n", sink.address.port());
+    for more in ["", &route] {
+        old.mtactl(0, &["config", "push", &configuration(directory.path(), more)?]).await?;
+    }
+    old.give(0, "first@free.example").await?;
+    sink.wait_for(1).await;
+    for command in [
+        "pause queue paused.example/*",
+        "pause job spring",
+        "set queue --mode=backoff slow.example/warm",
+        "disable source 127.0.0.7 picky.example/warm",
+        "cluster operator anna --role admin",
+    ] {
+        old.mtactl(0, &command.split(' ').collect::<Vec<_>>()).await?;
+    }
+    let saved = old.json(1, &["backup", &file]).await?["saved"].take();
+    ensure!(std::fs::metadata(&file)?.permissions().mode() & 0o777 == 0o600);
+    let before = state(&old, 1).await?;
+
+    // Without a majority, only --local makes a backup.
+    old.kill(0).await?;
+    let other = format!("{file}.local");
+    let refused = failure(old.mtactl(1, &["backup", &other]).await)?;
+    ensure!(refused.contains("--local") && !Path::new(&other).exists(), "{refused}");
+    assert_eq!(old.json(1, &["--local", "backup", &other]).await?["saved"], saved);
+    drop(old);
+
+    let new = found("new", 3).await?;
+    let restored = new.json(2, &["restore", &file]).await?;
+    let kinds = [("configurations", 2), ("pausedQueues", 1), ("pausedJobs", 1), ("warmUps", 1)];
+    for (kind, count) in kinds.into_iter().chain([("backoffAndSources", 2)]) {
+        ensure!(saved[kind] == count && restored["restored"][kind] == count, "{kind}: {restored}");
+    }
+    assert_eq!(restored["operatorToRenew"][0], "anna (admin)");
+    assert_eq!(state(&new, 2).await?, before);
+    new.give(0, "held@paused.example").await?;
+    new.give(0, "second@free.example").await?;
+    sink.wait_for(2).await;
+    eventually("one queued recipient", async || (new.queued().await.ok()? == 1).then_some(()))
+        .await?;
+    let queues = new.mtactl(0, &["show", "queues", "paused.example/*"]).await?;
+    ensure!(queues.contains("paused.example") && sink.messages().len() == 2, "{queues}");
+    let again = new.mtactl(1, &["restore", &file]).await?;
+    ensure!(again.contains("Nothing was changed"), "{again}");
+
+    let pem = directory.path().join("bob.pem").display().to_string();
+    std::fs::write(
+        &pem,
+        new.mtactl(0, &["cluster", "operator", "bob", "--role", "operator"]).await?,
+    )?;
+    let (mtactl, door) = (program("mtactl").display().to_string(), new.member(0).peer.to_string());
+    for command in ["backup", "restore"] {
+        let arguments = ["--node", &door, "--credentials", &pem, command, &file];
+        let (done, said) = try_run(&mtactl, &arguments).await?;
+        ensure!(!done && said.contains("admin"), "{said}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bad_file_or_a_configuration_with_errors_changes_nothing() -> Result<()> {
+    let (first, second) = (TempDir::new()?, TempDir::new()?);
+    let at = |name: &str| first.path().join(name).display().to_string();
+    let old = Node::start(first.path(), "smtp-listener 127.0.0.1:0\n").await?;
+    std::fs::write(at("replies"), "random_bounce:550 5.1.1 gone\n")?;
+    let port = convoy_tests::programs::free_port()?;
+    let more = format!("dummy-smtp-port {port}\ndummy-smtp-blacklist {}\n", at("replies"));
+    old.mtactl(&["config", "push", &configuration(first.path(), &more)?]).await?;
+    old.mtactl(&["pause", "job", "spring"]).await?;
+    old.mtactl(&["backup", &at("good")]).await?;
+    let refused = failure(old.mtactl(&["backup", &at("conf.d")]).await)?;
+    ensure!(refused.contains("regular file"), "{refused}");
+    old.stop().await?;
+
+    let good = std::fs::read(at("good"))?;
+    let mut flipped = good.clone();
+    flipped[good.len() / 2] ^= 1;
+    std::fs::write(at("flipped"), flipped)?;
+    std::fs::write(at("short"), &good[..good.len() - 9])?;
+    std::fs::remove_file(at("replies"))?;
+    let new = Node::start(second.path(), "smtp-listener 127.0.0.1:0\n").await?;
+    for (name, expected) in [
+        ("flipped", "damaged"),
+        ("short", "truncated"),
+        ("cluster.conf", "not a Convoy backup"),
+        ("absent", "No such file"),
+        ("good", "Nothing was changed: the configuration has errors"),
+    ] {
+        let refused = failure(new.mtactl(&["restore", &at(name)]).await)?;
+        ensure!(refused.contains(expected), "{name}: {refused}");
+    }
+    let saved = new.json(&["backup", &at("after")]).await?["saved"].take();
+    ensure!(saved["pausedJobs"] == 0 && saved["configurations"] == 0, "{saved}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_shown_configuration_can_be_pushed_from_another_directory() -> Result<()> {
+    let (directory, elsewhere) = (TempDir::new()?, TempDir::new()?);
+    let node = Node::start(directory.path(), "smtp-listener 127.0.0.1:0\n").await?;
+    let limit = "<domain *>\n max-smtp-out 7\n</domain>\n";
+    node.mtactl(&["config", "push", &configuration(directory.path(), limit)?]).await?;
+    let shown = node.mtactl(&["config", "show", "--secrets"]).await?;
+    ensure!(shown.contains("s3cret") && shown.contains("ann@example.com"), "{shown}");
+    ensure!(!node.mtactl(&["config", "show"]).await?.contains("s3cret"));
+    let file = elsewhere.path().join("cluster.conf").display().to_string();
+    std::fs::write(&file, &shown)?;
+    node.mtactl(&["config", "push", &file]).await?;
+    let settings = node.mtactl(&["show", "settings", "x.example"]).await?;
+    let is_limit = |line: &str| line.split_whitespace().take(2).eq(["max-smtp-out", "7"]);
+    ensure!(settings.lines().any(is_limit), "{settings}");
+    assert_eq!(node.mtactl(&["config", "show", "--secrets"]).await?, shown);
+    Ok(())
+}
