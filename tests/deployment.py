@@ -86,6 +86,9 @@ def kubernetes(folder):
     listens((folder / "node.conf").read_text(), "kubernetes", ports.values())
     claimed = "".join(e.get("value", "") for e in container["env"])
     check(f":{ports['cluster']}" in claimed, "peers are asked at another port")
+    (spread,) = pod["topologySpreadConstraints"]
+    (zone,) = (e["valueFrom"]["fieldRef"] for e in container["env"] if e["name"] == "CONVOY_ZONE")
+    check(spread["topologyKey"] in zone["fieldPath"], "pods are spread over other zones")
     return labels, ports
 
 
@@ -132,8 +135,8 @@ def compose(folder):
 
 
 def prometheus(folder, labels, ports):
-    rules = yaml.safe_load((folder / "alerts.yaml").read_text())["groups"][0]["rules"]
-    for rule in (rule for rule in rules if "alert" in rule):
+    groups = yaml.safe_load((folder / "alerts.yaml").read_text())["groups"]
+    for rule in (rule for group in groups for rule in group["rules"] if "alert" in rule):
         name, notes = rule["alert"], rule["annotations"]
         check(rule["labels"]["severity"] in ("page", "ticket"), f"{name}: severity")
         check(notes["summary"] and notes["description"], f"{name} does not say what it is")

@@ -37,6 +37,8 @@ spec:
               labelSelector:
                 matchLabels:
                   app.kubernetes.io/name: convoy
+      # Convoy can spread replicas only over the zones that have a pod. DoNotSchedule enforces the
+      # spread, but schedules nothing on machines without the zone label.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -70,6 +72,12 @@ spec:
                   fieldPath: metadata.namespace
             - name: CONVOY_HOST
               value: $(POD).convoy.$(NAMESPACE).svc.cluster.local
+            # Becomes `cluster-zone`. Kubernetes copies this label from the machine to the pod since
+            # version 1.35; where it does not, the value is empty and the node has no zone.
+            - name: CONVOY_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
             # More nodes need no change here: any member can let them in.
             - name: CONVOY_PEERS
               value: >-

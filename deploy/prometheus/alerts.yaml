@@ -31,7 +31,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} cannot lose another node"
           description: >-
-            Some group has no live replica beyond a majority. With one node less, its mail is neither
+            Some group has no in-sync replica beyond a majority. With one node less, its mail is neither
             taken nor sent. Stop no node; bring back the one that is missing, or replace it.
           next: mtactl cluster status
 
@@ -236,3 +236,18 @@ groups:
             {{ $value | printf "%.0f" }} days are left. When its file has been renewed, mtactl cert reload
             lets all nodes read it.
           next: mtactl cert show
+
+  # A node reports a stall after at most 5 s. With a scrape_interval of 2s this alert fires within 10 s.
+  - name: convoy-stalls
+    interval: 2s
+    rules:
+      - alert: ConvoyLogStalled
+        # A leader that commits reports 0, which overrules a follower that is cut off.
+        expr: min by (job, group) (convoy_group_stalled) == 1
+        labels: {severity: page}
+        annotations:
+          summary: "The log of {{ $labels.group }} of {{ $labels.job }} does not commit"
+          description: >-
+            The group has no leader, no majority, or pending entries that a majority does not store.
+            It accepts no mail and records no results until it commits again.
+          next: mtactl cluster status

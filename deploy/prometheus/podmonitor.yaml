@@ -13,3 +13,5 @@ spec:
       app.kubernetes.io/name: convoy
   podMetricsEndpoints:
     - port: health
+      # ConvoyLogStalled needs it to fire within 10 s.
+      interval: 2s

@@ -1,5 +1,8 @@
 //! `cluster status`, and the commands that change members and leaders.
 
+mod replicas;
+mod zones;
+
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
@@ -23,8 +26,8 @@ const STATUS_EXAMPLES: &str = "Examples:
   mtactl cluster status
   mtactl --json cluster status
 
-`can lose` names the nodes that may go at this moment, disks and all, without mail being lost or
-waiting: every group keeps a majority of its voters without them.";
+`Can lose` names the nodes and zones that may go at this moment, disks and all, without mail being
+lost or waiting: every group keeps a majority of in-sync voters without them.";
 
 const DRAIN_EXAMPLES: &str = "Examples:
   mtactl cluster drain n2 && ssh mx2 systemctl stop mtad
@@ -103,6 +106,12 @@ pub(crate) enum Members {
         #[arg(value_parser = parse_node)]
         node: u64,
     },
+    /// Show or set the replication factor
+    #[command(after_help = replicas::EXAMPLES)]
+    Replicas {
+        /// The number of replicas of each message: 3 or 5
+        factor: Option<u32>,
+    },
     /// Show which formats the members read; finish an upgrade
     #[command(after_help = upgrade::EXAMPLES)]
     Upgrade {
@@ -138,6 +147,8 @@ pub(super) async fn run(mut client: Client, output: &Output, what: Members) -> D
             client.transfer_group(request).await?;
             Ok(output.answer(&Answer::message(format!("n{node} leads {group}.")))?)
         }
+        Members::Replicas { factor: None } => replicas::show(client, output).await,
+        Members::Replicas { factor: Some(factor) } => replicas::set(client, output, factor).await,
         Members::Upgrade { finish, dry_run } => upgrade::run(client, output, finish, dry_run).await,
         Members::Balance => {
             let reply = client.balance(proto::BalanceRequest {}).await?.into_inner();
@@ -287,13 +298,14 @@ fn text(reply: &ClusterStatusReply) -> String {
     let warnings: String =
         reply.warnings.iter().map(|w| format!("warning: {}\n", plain(w))).collect();
     format!(
-        "{name}, asked n{}\n\n{}\n{}\n{}\nReplication factor: {}\n{}\n{warnings}{}{}{}",
+        "{name}, asked n{}\n\n{}\n{}\n{}\n{}\n{}\n{}{warnings}{}{}{}",
         reply.me,
         members(reply),
         groups(&reply.groups),
         upgrade::line(reply),
-        reply.replication_factor,
+        replicas::line(reply),
         survival(reply),
+        zones::survival(reply),
         missing::text(&reply.missing),
         next_step(reply),
         removed(reply)
@@ -360,7 +372,8 @@ fn standing(member: &ClusterMember) -> &'static str {
 }
 
 fn members(reply: &ClusterStatusReply) -> String {
-    let mut table = Table::new(&[
+    let has_zones = zones::are_used(reply);
+    let mut columns = vec![
         ("node", Align::Left),
         ("name", Align::Left),
         ("address", Align::Left),
@@ -372,7 +385,9 @@ fn members(reply: &ClusterStatusReply) -> String {
         ("config", Align::Left),
         ("sources", Align::Right),
         ("reachable", Align::Left),
-    ]);
+    ];
+    columns.extend(has_zones.then_some(("zone", Align::Left)));
+    let mut table = Table::new(&columns);
     for m in &reply.members {
         let lost = reply.members.iter().find(|lost| lost.node == m.replaces);
         let replaces = lost.map(|lost| format!(" for n{}", lost.node)).unwrap_or_default();
@@ -380,7 +395,7 @@ fn members(reply: &ClusterStatusReply) -> String {
             "" => m.configuration_version.to_string(),
             why => format!("{}: {why}", m.configuration_version),
         };
-        table.row([
+        let cells = [
             format!("n{}", m.node),
             m.name.clone(),
             m.address.clone(),
@@ -393,7 +408,8 @@ fn members(reply: &ClusterStatusReply) -> String {
             m.egress_addresses.len().to_string(),
             // Why not is said below.
             if m.reachable { "yes" } else { "no" }.to_owned(),
-        ]);
+        ];
+        table.cells(&Vec::from_iter(cells.into_iter().chain(has_zones.then(|| m.zone.clone()))));
     }
     table.text()
 }
@@ -437,17 +453,17 @@ fn data(reply: &ClusterStatusReply) -> Value {
             "reachable": m.reachable,
             "unreachable": m.unreachable, "configurationVersion": m.configuration_version,
             "configurationRefused": m.configuration_refused, "egress": m.egress_addresses,
-            "replaces": m.replaces, "leads": m.leads, "replicas": m.replicas,
+            "replaces": m.replaces, "leads": m.leads, "replicas": m.replicas, "zone": m.zone,
         })
     };
     let replica = |r: &proto::GroupReplica| {
         json!({"node": r.node, "reachable": r.reachable, "last": r.last, "applied": r.applied,
-               "lag": r.lag})
+               "lag": r.lag, "inSync": r.in_sync})
     };
     let group = |g: &ClusterGroup| {
         json!({
             "name": g.name, "leader": g.leader, "term": g.term, "voters": g.voters,
-            "learners": g.learners, "last": g.last, "applied": g.applied,
+            "learners": g.learners, "last": g.last, "applied": g.applied, "stalled": g.stalled,
             "replica": g.replicas.iter().map(replica).collect::<Vec<_>>(),
             "placedVoters": g.placed_voters, "placedLearners": g.placed_learners,
         })
@@ -459,8 +475,11 @@ fn data(reply: &ClusterStatusReply) -> Value {
         "member": reply.members.iter().map(member).collect::<Vec<_>>(),
         "group": reply.groups.iter().map(group).collect::<Vec<_>>(),
         "replicationFactor": reply.replication_factor,
+        "configuredReplicationFactor": replicas::configured(reply),
         "canLoseAny": reply.can_lose_any,
         "canLose": reply.can_lose,
+        "canLoseAnyZone": reply.can_lose_any_zone,
+        "canLoseZones": reply.can_lose_zones,
         "warning": reply.warnings,
         "missing": missing::data(&reply.missing),
     })

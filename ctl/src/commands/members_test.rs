@@ -118,3 +118,29 @@ fn a_node_that_does_not_answer_is_not_taken_for_drained() {
     assert!(undrained(&silent, 3).contains("when it is back"));
     assert_eq!(undrained(&Draining::of(&reply, 2), 2), "n2 takes mail and leads again.");
 }
+
+#[test]
+fn zones_get_a_column_and_a_line() {
+    let mut reply = reply();
+    for (member, zone) in reply.members.iter_mut().zip(["a", "b", "c"]) {
+        member.zone = zone.into();
+    }
+    for (any, single, expected) in [
+        (true, &["a", "b"][..], "any one zone"),
+        (false, &["b"], "zone b; not a"),
+        (false, &[], "no zone"),
+    ] {
+        reply.can_lose_any_zone = any;
+        reply.can_lose_zones = single.iter().map(ToString::to_string).collect();
+        let text = text(&reply);
+        assert!(text.contains(&format!("Can lose: no node\nCan lose: {expected}\n")), "{text}");
+        assert!(text.contains("reachable  zone\n") && text.contains("yes        b\n"), "{text}");
+        assert_eq!(data(&reply)["canLoseAnyZone"], any);
+    }
+}
+
+#[test]
+fn a_replication_factor_that_is_not_reached_is_shown_beside_the_actual_one() {
+    let reply = ClusterStatusReply { configured_replication_factor: 5, ..reply() };
+    assert_eq!(replicas::line(&reply), "Replication factor: 3 (configured: 5)");
+}

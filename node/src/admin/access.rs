@@ -65,6 +65,7 @@ const TABLE: &[(&str, Role)] = &[
     ("SetStanding", Role::Admin),
     ("TransferGroup", Role::Admin),
     ("Balance", Role::Admin),
+    ("SetReplicationFactor", Role::Admin),
     ("ClusterUpgrade", Role::Admin),
     ("ClusterAuthority", Role::Admin),
     ("ClusterInit", Role::Admin),

@@ -1,5 +1,5 @@
-//! `cluster init`, `cluster token` and `cluster operator`: limits on what is asked, and the rest
-//! passed on to the owner.
+//! `cluster init`, `cluster token`, `cluster operator` and `cluster replicas`: limits on what is
+//! asked, and the rest passed on to the owner.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use super::ports::Revoke;
 use super::service::Ports;
 use crate::clock::Timestamp;
 use crate::id::{NodeId, Role};
+use crate::queue::cluster::{Cluster, ReplicationFactor, Standing, TOPOLOGY_LEVEL};
 
 /// The longest life of a join token: what lies around is used by the wrong one.
 const TOKEN_MOST: Duration = Duration::from_secs(7 * 86_400);
@@ -113,6 +114,42 @@ pub(super) async fn revoke(
     Ok(proto::OperatorRevokeReply { revoked })
 }
 
+/// Sets the replication factor. The leaders of the groups then add or remove replicas.
+pub(super) async fn set_replication_factor(
+    ports: &Ports,
+    request: proto::SetReplicationFactorRequest,
+) -> Result<proto::SetReplicationFactorReply, Status> {
+    let factor = ReplicationFactor::new(request.factor.into())
+        .ok_or_else(|| Status::invalid_argument("the replication factor must be 3 or 5"))?;
+    let cluster = ports.cluster.cluster();
+    if factor != cluster.replication_factor {
+        check_factor(&cluster, factor).map_err(Status::failed_precondition)?;
+        ports.cluster.set_replication_factor(factor).await?;
+        tracing::info!("the replication factor is set to {} by administrator", factor.voters());
+    }
+    let previous = u32::try_from(cluster.replication_factor.voters()).unwrap_or(u32::MAX);
+    Ok(proto::SetReplicationFactorReply { previous })
+}
+
+/// Whether the cluster can change to `factor`; the error says why not.
+fn check_factor(cluster: &Cluster, factor: ReplicationFactor) -> Result<(), String> {
+    let voters = factor.voters();
+    if !cluster.supports_topology() {
+        return Err(format!(
+            "a replication factor of {voters} needs level {TOPOLOGY_LEVEL}: finish the upgrade \
+             first (mtactl cluster upgrade)"
+        ));
+    }
+    let members = cluster.members.values().filter(|m| m.standing != Standing::Removing).count();
+    if voters > cluster.replication_factor.voters() && members < voters {
+        return Err(format!(
+            "a replication factor of {voters} needs {voters} nodes, and the cluster has {}",
+            members.max(1)
+        ));
+    }
+    Ok(())
+}
+
 /// Names stand in a URI in the certificate, and in logs.
 fn is_name(name: &str) -> bool {
     let good = |c: char| c.is_ascii_alphanumeric() || ".-_@".contains(c);
@@ -147,6 +184,21 @@ mod tests {
         ] {
             assert_eq!(is_name(name), good, "{name}");
         }
+    }
+
+    #[test]
+    fn five_replicas_need_level_two_and_five_nodes() {
+        use ReplicationFactor::{Five, Three};
+        let cluster = |level, nodes, replication_factor| Cluster {
+            level,
+            replication_factor,
+            members: (1..=nodes).map(|node| (NodeId(node), Default::default())).collect(),
+            ..Cluster::default()
+        };
+        assert!(check_factor(&cluster(1, 5, Three), Five).unwrap_err().contains("level 2"));
+        assert!(check_factor(&cluster(2, 4, Three), Five).unwrap_err().ends_with("has 4"));
+        assert_eq!(check_factor(&cluster(2, 5, Three), Five), Ok(()));
+        assert_eq!(check_factor(&cluster(2, 2, Five), Three), Ok(()));
     }
 
     #[test]

@@ -28,7 +28,8 @@ use crate::queue::activity::Activity;
 use crate::queue::audit::Audited;
 use crate::queue::cluster::tls::StsPolicy;
 use crate::queue::cluster::{
-    BrokenHost, Change, Changed, Cluster, Configuration, Standing, VersionNote, restrain,
+    BrokenHost, Change, Changed, Cluster, Configuration, ReplicationFactor, Standing, VersionNote,
+    restrain,
 };
 use crate::queue::door::{AuditError, AuditPoint, Examine, Inspect, Located, Meta, ReportError};
 use crate::queue::model::{
@@ -298,6 +299,15 @@ impl ClusterPort for Others {
 
     fn balance(&self) -> BoxFuture<'_, Result<u64, Refusal>> {
         ready(Ok(2)).boxed()
+    }
+
+    fn zone(&self) -> Option<String> {
+        None
+    }
+
+    fn set_replication_factor(&self, to: ReplicationFactor) -> BoxFuture<'_, Result<(), Refusal>> {
+        self.done.lock().push(format!("{to:?} replicas"));
+        ready(Ok(())).boxed()
     }
 
     fn raise_level(&self, level: u32) -> BoxFuture<'_, Result<(), Refusal>> {

@@ -1,19 +1,25 @@
 //! `cluster status` and the commands that change members: what all nodes said, put together.
 
+mod warnings;
+mod wire;
+mod zones;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use convoy_proto::admin as proto;
 use tonic::Status;
 
-use super::quorum::{Electorate, has_majority, survival};
+use self::warnings::warnings;
+use self::wire::{read_view, view};
+use super::quorum::{Electorate, survival, survives};
 use super::reply::refused;
 use super::service::Ports;
 use super::spread::{self, Scope};
 use super::upgrade::{self, Programs};
 use crate::id::{GroupId, NodeId};
 use crate::queue::FORMAT;
-use crate::queue::cluster::{Cluster, Member, Placement, REPLICAS, Standing};
+use crate::queue::cluster::{Cluster, Member, Standing};
 use crate::queue::model::GroupFigures;
 
 /// A replica that lacks more entries is catching up. Nodes are not asked at the same instant, so a few
@@ -27,6 +33,8 @@ pub(super) type Views = BTreeMap<NodeId, Vec<GroupFigures>>;
 pub(super) struct Told {
     pub views: Views,
     pub programs: Programs,
+    /// The `cluster-zone` of each node that has one, whether or not it is in effect.
+    pub zones: BTreeMap<NodeId, String>,
     pub missing: Vec<proto::Missing>,
 }
 
@@ -35,15 +43,20 @@ pub(super) async fn told(ports: &Ports, scope: Scope) -> Told {
     let others = spread::ask(ports, scope, spread::DEADLINE, |mut peer| async move {
         Ok(peer.cluster_status(proto::ClusterStatusRequest {}).await?.into_inner())
     });
-    let (others, missing) = others.await;
+    // Before the wait: a node that does not answer must not make the other views look old.
     let me = ports.cluster.me();
     let mut views = Views::from([(me, ports.cluster.groups())]);
+    let (others, missing) = others.await;
+    let mut zones: BTreeMap<_, _> = ports.cluster.zone().map(|z| (me, z)).into_iter().collect();
     let mut programs = Programs::from([(me, upgrade::own_program())]);
     for (node, reply) in others {
         views.insert(node, reply.views.into_iter().map(read_view).collect());
         programs.insert(node, reply.program.unwrap_or_default());
+        if !reply.zone.is_empty() {
+            zones.insert(node, reply.zone);
+        }
     }
-    Told { views, programs, missing }
+    Told { views, programs, zones, missing }
 }
 
 /// `cluster status`.
@@ -52,13 +65,15 @@ pub(super) async fn status(ports: &Ports, scope: Scope) -> proto::ClusterStatusR
     if scope == Scope::Here {
         let views = ports.cluster.groups().iter().map(view).collect();
         let program = Some(upgrade::own_program());
-        return proto::ClusterStatusReply { me: me.0, views, program, ..Default::default() };
+        let zone = ports.cluster.zone().unwrap_or_default();
+        return proto::ClusterStatusReply { me: me.0, views, program, zone, ..Default::default() };
     }
-    let Told { views, programs, missing } = told(ports, scope).await;
+    let Told { views, programs, zones, missing } = told(ports, scope).await;
     let cluster = known_cluster(ports);
     let programs = upgrade::members(&cluster, &programs, &missing);
     let mut reply = overview(me, &cluster, &views, missing);
     upgrade::show(&mut reply, &programs);
+    reply.warnings.extend(zones::warning(&cluster, &zones));
     reply
 }
 
@@ -68,7 +83,8 @@ pub(super) fn known_cluster(ports: &Ports) -> Cluster {
     if cluster.members.is_empty() {
         let node = ports.runtime.figures();
         let (version, level) = (crate::VERSION.to_owned(), FORMAT);
-        let alone = Member { name: node.host_name, version, level, ..Member::default() };
+        let zone = cluster.storable_zone(ports.cluster.zone());
+        let alone = Member { name: node.host_name, version, level, zone, ..Member::default() };
         cluster.members.insert(ports.cluster.me(), alone);
     }
     cluster
@@ -83,24 +99,24 @@ fn overview(
 ) -> proto::ClusterStatusReply {
     let groups = groups(views);
     let reachable: BTreeSet<NodeId> = views.keys().copied().collect();
-    let electorates = groups.values().map(|(leading, of)| {
-        let fit = of.iter().filter(|(_, view)| !is_behind(leading, view));
-        Electorate {
-            voters: std::slice::from_ref(&leading.voters),
-            fit: fit.map(|(node, _)| *node).collect(),
-        }
-    });
-    let survival = survival(&electorates.collect::<Vec<_>>(), &reachable);
-    let factor = groups.values().map(|(leading, _)| leading.voters.len()).min();
+    let electorates: Vec<_> = groups.values().map(electorate).collect();
+    let survival = survival(&electorates, &reachable);
+    let zones = zones::survival(cluster, &electorates, &reachable);
+    let voter_sets = electorates.iter().flat_map(|group| group.voters);
+    let factor = voter_sets.map(BTreeSet::len).min().unwrap_or(0);
+    let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
     let warnings = warnings(cluster, &groups, &reachable);
     proto::ClusterStatusReply {
         cluster: cluster.identity.as_ref().map(|i| i.id.clone()).unwrap_or_default(),
         me: me.0,
         members: members(cluster, &groups, &missing),
         groups: groups.values().map(|(leading, of)| group(cluster, leading, of)).collect(),
-        replication_factor: factor.map_or(0, |factor| u32::try_from(factor).unwrap_or(u32::MAX)),
+        replication_factor: number(factor),
+        configured_replication_factor: number(cluster.replication_factor.voters()),
         can_lose_any: survival.any,
         can_lose: survival.single.iter().map(|node| node.0).collect(),
+        can_lose_any_zone: zones.any,
+        can_lose_zones: zones.single,
         warnings,
         missing,
         level: cluster.level.max(1),
@@ -135,6 +151,26 @@ fn is_behind(leading: &GroupFigures, replica: &GroupFigures) -> bool {
     leading.last.saturating_sub(replica.last) > BEHIND
 }
 
+/// The replicas that count towards fault tolerance; none while the group has no leader.
+///
+/// The leader's judgement is checked against each replica's own report, which is the first to show
+/// that a replica has lost entries. A leader with an older program does not judge, so only the
+/// number of missing entries decides then.
+fn in_sync(leading: &GroupFigures, of: &BTreeMap<NodeId, &GroupFigures>) -> BTreeSet<NodeId> {
+    if leader(of).is_none() {
+        return BTreeSet::new();
+    }
+    let required = leading.in_sync.as_ref().map_or(0, |set| set.index);
+    let counts = |(node, view): &(&NodeId, &&GroupFigures)| {
+        leading.is_in_sync(**node) && view.last >= required && !is_behind(leading, view)
+    };
+    of.iter().filter(counts).map(|(node, _)| *node).collect()
+}
+
+fn electorate<'a>((leading, of): &OfGroup<'a>) -> Electorate<'a> {
+    Electorate { voters: leading.voter_sets(), fit: in_sync(leading, of) }
+}
+
 /// The leader: the one that says so of itself.
 fn leader(of: &BTreeMap<NodeId, &GroupFigures>) -> Option<NodeId> {
     let leads = of.iter().filter(|(node, view)| view.leader == Some(**node));
@@ -150,6 +186,7 @@ fn group(
     leading: &GroupFigures,
     of: &BTreeMap<NodeId, &GroupFigures>,
 ) -> proto::ClusterGroup {
+    let current = in_sync(leading, of);
     let replica = |node: NodeId| {
         let seen = of.get(&node);
         proto::GroupReplica {
@@ -158,6 +195,7 @@ fn group(
             last: seen.map_or(0, |view| view.last),
             applied: seen.map_or(0, |view| view.applied),
             lag: seen.map_or(0, |view| leading.last.saturating_sub(view.last)),
+            in_sync: current.contains(&node),
         }
     };
     let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
@@ -173,6 +211,7 @@ fn group(
         replicas: replicas(leading).into_iter().map(replica).collect(),
         placed_voters: ids(&placed.voters),
         placed_learners: ids(&placed.learners),
+        stalled: leading.stalled,
     }
 }
 
@@ -203,65 +242,10 @@ fn members(
             leaving: member.leaving,
             replicas: count(&|(leading, _)| replicas(leading).contains(node)),
             oldest_level: 0,
+            zone: member.zone.clone().unwrap_or_default(),
         }
     };
     cluster.members.iter().map(member).collect()
-}
-
-fn warnings(cluster: &Cluster, groups: &Groups<'_>, reachable: &BTreeSet<NodeId>) -> Vec<String> {
-    let (mut stuck, mut headless) = (Vec::new(), Vec::new());
-    let mut moving: BTreeMap<BTreeSet<NodeId>, Vec<GroupId>> = BTreeMap::new();
-    let mut behind: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
-    for (id, (leading, of)) in groups {
-        if !has_majority(&leading.voters, reachable) {
-            stuck.push(*id);
-        } else if leader(of).is_none() {
-            headless.push(*id);
-        }
-        for node in replicas(leading) {
-            if of.get(&node).is_some_and(|view| is_behind(leading, view)) {
-                behind.entry(node).or_default().push(*id);
-            }
-        }
-        if let Some(placed) = cluster.placement.get(id)
-            && !is_placed(leading, placed)
-        {
-            let to = placed.voters.iter().chain(&placed.learners).copied().collect();
-            moving.entry(to).or_default().push(*id);
-        }
-    }
-    let mut warnings = Vec::new();
-    if !stuck.is_empty() {
-        let (all, these) = (stuck.len() == groups.len(), names(&stuck));
-        let what = if all { "no mail is taken or sent" } else { "what they hold waits" };
-        warnings.push(format!("no majority answers for {these}: {what} until more nodes are back"));
-    }
-    if !headless.is_empty() {
-        warnings.push(format!("no leader yet for {}", names(&headless)));
-    }
-    for (to, groups) in &moving {
-        warnings.push(format!("on their way to {}: {}", names(to), names(groups)));
-    }
-    for (node, groups) in &behind {
-        warnings.push(format!("{node} is catching up with {}", names(groups)));
-    }
-    let active = cluster.configuration.as_ref().map_or(0, |c| c.version);
-    for (node, member) in &cluster.members {
-        if !member.configuration_refused.is_empty() {
-            let why = &member.configuration_refused;
-            warnings.push(format!("{node} does not run with version {active}: {why}"));
-        }
-        if member.standing == Standing::Removing {
-            warnings.push(format!("{node} is being removed: its replicas are on their way"));
-        }
-    }
-    warnings
-}
-
-fn is_placed(view: &GroupFigures, placed: &Placement) -> bool {
-    let voters: BTreeSet<NodeId> = placed.voters.iter().copied().collect();
-    let learners: BTreeSet<NodeId> = placed.learners.iter().copied().collect();
-    view.voters == voters && view.learners == learners
 }
 
 fn names<T: ToString>(all: impl IntoIterator<Item = T>) -> String {
@@ -339,14 +323,14 @@ fn objections(cluster: &Cluster, views: &Views, node: NodeId) -> Vec<String> {
     let mut reachable: BTreeSet<NodeId> = views.keys().copied().collect();
     reachable.remove(&node);
     let (mut last, mut stuck) = (Vec::new(), Vec::new());
-    for (id, (leading, _)) in groups(views) {
-        let all = replicas(leading);
+    for (id, group) in groups(views) {
+        let all = replicas(group.0);
         if !all.contains(&node) {
             continue;
         }
         if all.is_disjoint(&reachable) {
             last.push(id);
-        } else if !has_majority(&leading.voters, &reachable) {
+        } else if !survives(&[electorate(&group)], |other| other == node) {
             stuck.push(id);
         }
     }
@@ -369,10 +353,10 @@ fn objections(cluster: &Cluster, views: &Views, node: NodeId) -> Vec<String> {
         .members
         .iter()
         .filter(|(id, member)| **id != node && member.standing != Standing::Removing);
-    let left = staying.count();
-    if left < REPLICAS {
+    let (left, factor) = (staying.count(), cluster.replication_factor.voters());
+    if left < factor {
         objections.push(format!(
-            "{left} node(s) are left: groups have {left} replica(s) instead of {REPLICAS}"
+            "{left} node(s) are left: groups have {left} replica(s) instead of {factor}"
         ));
     }
     objections
@@ -460,32 +444,6 @@ const fn wire_standing(standing: Standing) -> proto::MemberStanding {
         Standing::Active => proto::MemberStanding::MemberActive,
         Standing::Draining => proto::MemberStanding::MemberDraining,
         Standing::Removing => proto::MemberStanding::MemberRemoving,
-    }
-}
-
-fn view(figures: &GroupFigures) -> proto::GroupView {
-    proto::GroupView {
-        group: figures.group.0,
-        term: figures.term,
-        leader: figures.leader.map_or(0, |node| node.0),
-        voters: figures.voters.iter().map(|node| node.0).collect(),
-        learners: figures.learners.iter().map(|node| node.0).collect(),
-        last: figures.last,
-        applied: figures.applied,
-    }
-}
-
-fn read_view(view: proto::GroupView) -> GroupFigures {
-    let nodes = |ids: Vec<u64>| ids.into_iter().map(NodeId).collect();
-    GroupFigures {
-        group: GroupId(view.group),
-        term: view.term,
-        leader: (view.leader > 0).then_some(NodeId(view.leader)),
-        voters: nodes(view.voters),
-        learners: nodes(view.learners),
-        last: view.last,
-        applied: view.applied,
-        ..GroupFigures::default()
     }
 }
 

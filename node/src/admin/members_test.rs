@@ -1,7 +1,8 @@
 //! What nodes say of their groups, put together.
 
 use super::*;
-use crate::queue::cluster::Identity;
+use crate::queue::cluster::{Identity, Placement, ReplicationFactor};
+use crate::queue::model::InSync;
 
 fn set(nodes: &[u64]) -> BTreeSet<NodeId> {
     nodes.iter().map(|n| NodeId(*n)).collect()
@@ -115,5 +116,54 @@ fn views_travel_between_nodes_unchanged() {
     let mut one = figures(2, true, 9, &[1, 2]);
     one.learners = set(&[4]);
     one.leader = Some(NodeId(1));
+    one.joint = vec![set(&[1]), set(&[1, 2])];
+    one.in_sync = Some(InSync { index: 8, nodes: set(&[1, 4]) });
+    one.stalled = true;
     assert_eq!(read_view(view(&one)), one);
+}
+
+/// The leader's view of p0.
+fn p0(views: &mut Views) -> &mut GroupFigures {
+    &mut views.get_mut(&NodeId(1)).unwrap()[1]
+}
+
+#[test]
+fn a_replica_with_a_small_lag_counts_only_while_it_is_in_sync() {
+    // n3 has 60 of 100 entries. In the last case the leader wrongly believes that it has more.
+    for (index, nodes, counts) in
+        [(50, &[1, 2, 3][..], true), (100, &[1, 2], false), (100, &[1, 2, 3], false)]
+    {
+        let mut views = three();
+        views.insert(NodeId(4), Vec::new());
+        p0(&mut views).in_sync = Some(InSync { index, nodes: set(nodes) });
+        let reply = overview(NodeId(2), &cluster(4), &views, Vec::new());
+        assert_eq!(reply.groups[1].replicas[2].in_sync, counts);
+        assert_eq!(reply.can_lose, if counts { vec![1, 2, 3, 4] } else { vec![3, 4] });
+        assert_eq!(reply.warnings == ["n3 is not in sync in p0"], !counts);
+        assert_eq!(objections(&cluster(4), &views, NodeId(2)).is_empty(), counts);
+    }
+}
+
+#[test]
+fn a_log_that_does_not_commit_is_reported() {
+    let mut views = three();
+    p0(&mut views).stalled = true;
+    let reply = overview(NodeId(2), &cluster(3), &views, Vec::new());
+    assert_eq!(reply.warnings, ["the log of p0 does not commit"]);
+    assert_eq!((reply.groups[0].stalled, reply.groups[1].stalled), (false, true));
+}
+
+#[test]
+fn five_voters_tolerate_two_losses_once_the_change_is_complete() {
+    let all = [1, 2, 3, 4, 5];
+    let view =
+        |node: u64| (NodeId(node), vec![figures(0, true, 9, &all), figures(2, true, 9, &all)]);
+    let mut views: Views = all.into_iter().map(view).collect();
+    let cluster = Cluster { replication_factor: ReplicationFactor::Five, ..cluster(5) };
+    let reply = overview(NodeId(2), &cluster, &views, Vec::new());
+    assert_eq!((reply.replication_factor, reply.can_lose_any), (5, 2));
+    assert!(objections(&cluster, &views, NodeId(5))[0].ends_with("4 replica(s) instead of 5"));
+    p0(&mut views).joint = vec![set(&[1, 2, 3]), set(&all)];
+    let reply = overview(NodeId(2), &cluster, &views, Vec::new());
+    assert_eq!((reply.replication_factor, reply.can_lose_any), (3, 1));
 }

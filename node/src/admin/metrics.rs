@@ -11,6 +11,7 @@ use super::health::Unready;
 use super::ports::{CertificateFigures, Leadership, NodeFigures};
 use super::window::Tally;
 use crate::clock::Timestamp;
+use crate::id::GroupId;
 use crate::message::TlsTally;
 use crate::message::attempts::{Attempts, BOUNDS_S, SUBJECTS};
 
@@ -24,6 +25,8 @@ pub(super) struct Figures {
     pub(super) node: NodeFigures,
     pub(super) readiness: Result<(), Unready>,
     pub(super) groups: Vec<Leadership>,
+    /// Whether the log of a group is stalled, for the groups that this node can speak for.
+    pub(super) stalls: Vec<(GroupId, bool)>,
     pub(super) certificates: Vec<CertificateFigures>,
     /// Recipients marked since the start, as nobody knows what came of their last attempt.
     pub(super) unknown: u64,
@@ -68,6 +71,7 @@ pub(super) fn text(figures: &Figures) -> String {
     client_tls(&mut page, &figures.client_tls);
     tunnels(&mut page, figures.node.tunnels);
     groups(&mut page, &figures.groups);
+    stalls(&mut page, &figures.stalls);
     let days = |at: Timestamp| {
         let (then, now) = (at.as_millis() as f64, figures.now.as_millis() as f64);
         format!("{:.3}", (then - now) / 1000.0 / SECONDS_A_DAY)
@@ -302,8 +306,17 @@ fn groups(page: &mut Page, groups: &[Leadership]) {
     page.family(
         "convoy_group_spare_nodes",
         "gauge",
-        "Nodes that a group can lose and go on, from its leader; nothing for a node alone.",
+        "In-sync nodes that a group can lose and go on, from its leader; nothing for a node alone.",
         groups.iter().filter_map(|figures| Some((named(figures), figures.spare?))),
+    );
+}
+
+fn stalls(page: &mut Page, stalls: &[(GroupId, bool)]) {
+    page.family(
+        "convoy_group_stalled",
+        "gauge",
+        "1 while a group's log does not commit; from its leader, or from voters that have none.",
+        stalls.iter().map(|(group, is)| (label("group", &group.to_string()), u8::from(*is))),
     );
 }
 
@@ -356,7 +369,7 @@ impl Page {
 mod tests {
     use super::*;
     use crate::admin::double::node_figures;
-    use crate::id::{GroupId, NodeId};
+    use crate::id::NodeId;
 
     fn tally() -> TlsTally {
         let mut tally =
@@ -410,6 +423,7 @@ mod tests {
                 },
                 Leadership { group: GroupId(2), leader: None, led: false, spare: None },
             ],
+            stalls: vec![(GroupId(2), true)],
             certificates: vec![CertificateFigures {
                 name: "smtp".to_owned(),
                 expires_at: Timestamp(43_200_000),
@@ -443,6 +457,7 @@ mod tests {
         let text = text(&figures);
         for line in [
             r#"convoy_info{version="1.2.3",node="n2",host="a \"b\" \\c"} 1"#,
+            r#"convoy_group_stalled{group="p0"} 1"#,
             "convoy_ready 0",
             r#"convoy_unready{reason="no partition has a leader"} 1"#,
             "convoy_start_time_seconds 5",

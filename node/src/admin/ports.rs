@@ -29,7 +29,7 @@ use crate::id::{GroupId, Locator, NodeId, QueueName};
 use crate::message::{Attempts, Outcomes, TlsLately, TlsTally};
 use crate::queue::activity::Activity;
 use crate::queue::cluster::tls::StsPolicy;
-use crate::queue::cluster::{BrokenHost, Cluster, Standing};
+use crate::queue::cluster::{BrokenHost, Cluster, ReplicationFactor, Standing};
 use crate::queue::damage::Damage;
 use crate::queue::door::{Examine, Inspect, Meta};
 use crate::queue::model::{GroupFigures, Pressure};
@@ -238,6 +238,12 @@ pub trait ClusterPort: Send + Sync + 'static {
 
     /// Lets the cluster write this format from now on, for good.
     fn raise_level(&self, level: u32) -> BoxFuture<'_, Result<(), Refusal>>;
+
+    /// The `cluster-zone` in this node's configuration.
+    fn zone(&self) -> Option<String>;
+
+    /// Sets how many voters each group should have.
+    fn set_replication_factor(&self, to: ReplicationFactor) -> BoxFuture<'_, Result<(), Refusal>>;
 }
 
 /// Where the node is in its life.

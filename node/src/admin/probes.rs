@@ -18,7 +18,7 @@ use super::restraints::Modes;
 use super::service::Ports;
 use crate::clock::Timestamp;
 use crate::descriptors::Consumer;
-use crate::id::QueueName;
+use crate::id::{GroupId, QueueName};
 use crate::queue::model::QueueFigures;
 use crate::queue::pattern::Held;
 
@@ -104,6 +104,7 @@ impl Node {
             node: ports.runtime.figures(),
             readiness: self.readiness(),
             groups: self.health.groups(),
+            stalls: stalls(ports),
             certificates: self.health.certificates(),
             unknown: self.health.marked_unknown(),
             queues: queues.len() as u64,
@@ -128,6 +129,14 @@ impl Node {
             signatures: ports.delivery.signatures(),
         }
     }
+}
+
+/// A follower that hears its leader cannot tell whether the log commits, and reports nothing.
+fn stalls(ports: &Ports) -> Vec<(GroupId, bool)> {
+    let (me, groups) = (ports.cluster.me(), ports.cluster.groups().into_iter());
+    let known =
+        groups.filter(|one| one.stalled || (one.leader == Some(me) && one.voters.contains(&me)));
+    known.map(|one| (one.group, one.stalled)).collect()
 }
 
 /// Recipients in queues that are paused, and in those that are in back-off mode.

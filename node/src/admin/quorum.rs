@@ -3,8 +3,8 @@
 //! An entry is committed when a majority of its group's voters has it. While a majority is left, at
 //! least one of those that have it is among them, and leads. So nothing is lost, and the group goes
 //! on, exactly as long as every group keeps a majority of its voters: of both sets while they
-//! change. A voter that lacks much of the log counts when it has caught up: until then its majority
-//! can commit nothing.
+//! change. A voter counts only while it is in sync: a majority that needs a lagging voter commits
+//! nothing until that voter has caught up.
 
 use std::collections::BTreeSet;
 
@@ -33,18 +33,20 @@ pub(super) fn survival(groups: &[Electorate<'_>], reachable: &BTreeSet<NodeId>) 
         || groups.iter().flat_map(|one| one.voters.iter().map(move |voters| (voters, &one.fit)));
     // Losing the only node loses all.
     let spare = sets().map(|(voters, fit)| spare(voters, fit)).min().unwrap_or(0);
-    let safe = |node: &&NodeId| {
-        let goes_on = |(voters, fit): (&BTreeSet<NodeId>, &BTreeSet<NodeId>)| {
-            let left: BTreeSet<NodeId> =
-                fit.iter().copied().filter(|other| other != *node).collect();
-            has_majority(voters, &left)
-        };
-        !groups.is_empty() && sets().all(goes_on)
-    };
+    let safe = |node: &&NodeId| survives(groups, |other| other == **node);
     Survival {
         any: u32::try_from(spare).unwrap_or(u32::MAX),
         single: reachable.iter().filter(safe).copied().collect(),
     }
+}
+
+/// Whether every group keeps a majority when the nodes for which `is_lost` holds are lost together.
+pub(super) fn survives(groups: &[Electorate<'_>], is_lost: impl Fn(NodeId) -> bool) -> bool {
+    let goes_on = |group: &Electorate<'_>| {
+        let left = group.fit.iter().copied().filter(|node| !is_lost(*node)).collect();
+        group.voters.iter().all(|voters| has_majority(voters, &left))
+    };
+    !groups.is_empty() && groups.iter().all(goes_on)
 }
 
 /// Do those that answer make a majority?

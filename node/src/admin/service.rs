@@ -376,6 +376,13 @@ impl Admin for Service {
         reply(authority::authority(&self.ports, request.into_inner())).await
     }
 
+    async fn set_replication_factor(
+        &self,
+        request: Request<proto::SetReplicationFactorRequest>,
+    ) -> Reply<proto::SetReplicationFactorReply> {
+        reply(cluster::set_replication_factor(&self.ports, request.into_inner())).await
+    }
+
     async fn cluster_upgrade(
         &self,
         request: Request<proto::ClusterUpgradeRequest>,

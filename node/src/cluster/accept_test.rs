@@ -347,6 +347,7 @@ async fn a_node_that_joins_knows_the_cluster_by_its_token() {
             level: 1,
             oldest_level: 1,
             version: "0".to_owned(),
+            zone: None,
         };
         joining::join(&address, token, applicant, &credentials, |_| ())
             .await

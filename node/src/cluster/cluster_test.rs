@@ -734,3 +734,26 @@ async fn a_leader_that_is_to_follow_votes_until_another_one_leads() {
         assert!(world.figures(leader, group).voters.contains(&leader));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_that_answer_and_take_no_entries_do_not_count_and_stall_the_log() {
+    let world = World::of(3, 1).await;
+    world.ids().into_iter().for_each(|node| world.end_steward(node));
+    let group = GroupId::partition(0);
+    let leader = world.leader(group).unwrap();
+    let followers: Vec<NodeId> = world.ids().into_iter().filter(|node| *node != leader).collect();
+    let spare = || world.figures(leader, group).spare(leader, GroupFigures::SILENCE);
+    world.until("all replicas are in sync", || spare() == Some(1)).await;
+
+    world.stick(followers[0]);
+    assert!(submit(&world, leader, 1).await.is_ok());
+    world.until("a replica that lacks one entry does not count", || spare() == Some(0)).await;
+    assert_eq!(world.queue(leader).successors(group), [followers[1]]);
+    assert!(!world.figures(leader, group).stalled);
+
+    world.stick(followers[1]);
+    tokio::select! {
+        result = submit(&world, leader, 2) => panic!("answered without a majority: {result:?}"),
+        () = world.until("the log is stalled", || world.figures(leader, group).stalled) => {}
+    }
+}

@@ -12,7 +12,7 @@ use super::authority::Authority;
 use super::reach::reach;
 use super::token;
 use crate::clock::Timestamp;
-use crate::config::address;
+use crate::config::{address, zone};
 use crate::id::NodeId;
 use crate::queue::cluster::{Change, Changed, Cluster, Standing};
 use crate::queue::door::Meta;
@@ -128,7 +128,8 @@ impl JoinService {
             &request.name,
             request.level,
             &request.version,
-        );
+        )
+        .in_zone(cluster.storable_zone(zone::parse(&request.zone).ok()));
         match self.meta.change(change).await {
             Ok(Changed::Number(node)) => Ok(NodeId(node)),
             Ok(Changed::Done | Changed::Refused) => Err(Status::unauthenticated(reason(
@@ -165,6 +166,9 @@ fn check(request: &proto::JoinRequest, cluster: &Cluster) -> Result<String, Stat
         .map_err(|error| Status::failed_precondition(error.to_string()))?;
     if request.name.len() > NAME_MOST || request.version.len() > NAME_MOST {
         return Err(Status::invalid_argument("name or version is too long"));
+    }
+    if !request.zone.is_empty() {
+        zone::parse(&request.zone).map_err(Status::invalid_argument)?;
     }
     if request.level < cluster.level {
         return Err(Status::failed_precondition(format!(

@@ -52,6 +52,8 @@ pub struct Applicant {
     pub oldest_level: u32,
     /// Version of its program.
     pub version: String,
+    /// Its `cluster-zone`.
+    pub zone: Option<String>,
 }
 
 /// Why a node did not join.
@@ -183,6 +185,7 @@ pub async fn join(
         level: applicant.level,
         oldest_level: applicant.oldest_level,
         version: applicant.version,
+        zone: applicant.zone.unwrap_or_default(),
         public_key: key.public().into(),
         greeting: greeter.as_ref().map(|at| at.greeting.to_vec().into()).unwrap_or_default(),
     };

@@ -1,16 +1,16 @@
 //! Where groups should be, as a function of who belongs to the cluster.
 //!
-//! Each group goes to the three nodes that come first for it in an order that depends on group and
-//! node alone (rendezvous hashing), so that a node that comes or goes moves no more replicas than
-//! it must. With three nodes or fewer every node has every group. The meta group votes on three
-//! nodes as well, and all others follow it, since every node must know what it says.
+//! Each group ranks the nodes in an order that depends on group and node alone (rendezvous hashing),
+//! so that a node that comes or goes moves few replicas. Its voters are the highest-ranked nodes that
+//! spread it evenly over zones, as many as the replication factor. All other nodes are learners of
+//! the meta group, since every node must know what it says.
 
 use std::collections::BTreeMap;
 
 use sha2::{Digest as _, Sha256};
 
 use crate::id::{GroupId, NodeId};
-use crate::queue::cluster::{Cluster, Placement, REPLICAS, Standing};
+use crate::queue::cluster::{Cluster, Placement, Standing};
 
 /// Placements of `groups` that differ from those that the cluster has.
 #[must_use]
@@ -34,9 +34,9 @@ fn place(
     leads: &mut BTreeMap<NodeId, usize>,
 ) -> Option<Placement> {
     let staying = cluster.members.iter().filter(|(_, m)| m.standing != Standing::Removing);
-    let mut nodes: Vec<NodeId> = staying.map(|(node, _)| *node).collect();
-    nodes.sort_by_key(|node| std::cmp::Reverse(weight(group, *node)));
-    let rest = nodes.split_off(REPLICAS.min(nodes.len()));
+    let mut rest: Vec<NodeId> = staying.map(|(node, _)| *node).collect();
+    rest.sort_by_key(|node| std::cmp::Reverse(weight(group, *node)));
+    let mut nodes = take_voters(cluster, &mut rest);
     let fewest = nodes.iter().filter_map(|node| leads.get(node).map(|count| (*count, *node)));
     // The first of those with equally few stays the first of the order.
     let preferred = fewest.min_by_key(|(count, _)| *count).map(|(_, node)| node);
@@ -47,6 +47,22 @@ fn place(
     }
     let learners = if group == GroupId::META { rest } else { Vec::new() };
     (!nodes.is_empty()).then_some(Placement { voters: nodes, learners, reached: false })
+}
+
+/// Takes the voters out of `ranked`: each time the first node whose zone has the fewest voters so
+/// far. A node without a zone shares one with no other node.
+fn take_voters(cluster: &Cluster, ranked: &mut Vec<NodeId>) -> Vec<NodeId> {
+    let zone = |node: &NodeId| cluster.members.get(node)?.zone.as_deref();
+    let mut voters: Vec<NodeId> = Vec::new();
+    while voters.len() < cluster.replication_factor.voters() {
+        let voters_beside = |node: &NodeId| {
+            voters.iter().filter(|voter| zone(node).is_some() && zone(voter) == zone(node)).count()
+        };
+        let best = (0..ranked.len()).min_by_key(|at| voters_beside(&ranked[*at]));
+        let Some(best) = best else { break };
+        voters.push(ranked.remove(best));
+    }
+    voters
 }
 
 fn weight(group: GroupId, node: NodeId) -> [u8; 32] {
@@ -61,7 +77,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::queue::cluster::Member;
+    use crate::queue::cluster::{Member, ReplicationFactor};
 
     fn cluster(nodes: impl IntoIterator<Item = u64>) -> Cluster {
         let members = nodes.into_iter().map(|node| (NodeId(node), Member::default())).collect();
@@ -143,6 +159,68 @@ mod tests {
         for placement in cluster.placement.values() {
             assert!(!placement.voters.contains(&NodeId(3)));
             assert_eq!(placement.voters.len(), 3);
+        }
+    }
+
+    /// One member for each letter, in the zone of that name.
+    fn zoned(zones: &str, replication_factor: ReplicationFactor) -> Cluster {
+        let member = |zone: char| Member { zone: Some(zone.to_string()), ..Member::default() };
+        let members = (1..).map(NodeId).zip(zones.chars().map(member)).collect();
+        Cluster { members, replication_factor, ..Cluster::default() }
+    }
+
+    #[test]
+    fn voters_are_spread_over_zones_as_evenly_as_the_nodes_allow() {
+        use ReplicationFactor::{Five, Three};
+        for (zones, factor, expected) in [
+            ("aabbcc", Three, &[1, 1, 1][..]),
+            ("aaaaabc", Three, &[1, 1, 1]),
+            ("aabbccdd", Three, &[1, 1, 1]),
+            ("aaabbb", Three, &[1, 2]),
+            ("aaaa", Three, &[3]),
+            ("aaabbbccc", Five, &[1, 2, 2]),
+            ("aaaabc", Five, &[1, 1, 3]),
+            ("abcc", Five, &[1, 1, 2]),
+        ] {
+            let mut cluster = zoned(zones, factor);
+            apply(&mut cluster, &groups(34));
+            for (group, placement) in &cluster.placement {
+                let mut per_zone: BTreeMap<_, usize> = BTreeMap::new();
+                for voter in &placement.voters {
+                    *per_zone.entry(&cluster.members[voter].zone).or_default() += 1;
+                }
+                let mut counts: Vec<usize> = per_zone.into_values().collect();
+                counts.sort_unstable();
+                assert_eq!(counts, expected, "{group} in {zones}");
+            }
+            let meta = &cluster.placement[&GroupId::META];
+            assert!(cluster.members.keys().all(|node| meta.names(*node)), "{zones}");
+        }
+    }
+
+    #[test]
+    fn without_zones_the_three_highest_ranked_nodes_vote() {
+        let mut cluster = cluster(1..=7);
+        apply(&mut cluster, &groups(34));
+        for (group, placement) in &cluster.placement {
+            let mut ranked: Vec<NodeId> = cluster.members.keys().copied().collect();
+            ranked.sort_by_key(|node| std::cmp::Reverse(weight(*group, *node)));
+            let rest = ranked.split_off(3);
+            ranked.sort_by_key(|node| *node != placement.voters[0]);
+            assert_eq!(placement.voters, ranked, "{group}");
+            assert!(*group != GroupId::META || placement.learners == rest);
+        }
+    }
+
+    #[test]
+    fn five_replicas_include_the_three_from_before() {
+        let mut cluster = zoned("aabbccc", ReplicationFactor::Three);
+        apply(&mut cluster, &groups(34));
+        let three = cluster.placement.clone();
+        cluster.replication_factor = ReplicationFactor::Five;
+        assert_eq!(apply(&mut cluster, &groups(34)), 34);
+        for (group, five) in &cluster.placement {
+            assert!(three[group].voters.iter().all(|node| five.voters.contains(node)), "{group}");
         }
     }
 

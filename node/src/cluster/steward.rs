@@ -185,12 +185,19 @@ impl Steward {
     /// Says what this node is, when the cluster knows something else, and once after every start:
     /// a node that nobody can reach does not hear what is known of it.
     async fn describe(&self, cluster: &Cluster, memory: &mut Memory) {
-        let Some(description) = self.description.borrow().clone() else { return };
+        let Some(description) = self.storable_description() else { return };
         let Some(known) = cluster.members.get(&self.meta.me()) else { return };
         if !memory.described || known.description() != description {
             let change = Change::describe(self.meta.me(), &description);
             memory.described |= self.change(change).await == Some(Changed::Done);
         }
+    }
+
+    /// This node's description, without what the cluster's level cannot store.
+    fn storable_description(&self) -> Option<Description> {
+        let description = self.description.borrow().clone()?;
+        let zone = self.meta.cluster().borrow().storable_zone(description.zone);
+        Some(Description { zone, ..description })
     }
 
     /// The meta group's leader says where groups should be, and who has left.
@@ -235,6 +242,7 @@ impl Steward {
         let me = self.meta.me();
         let stays = placement.voters.contains(&me);
         let settled = stays
+            && figures.joint.is_empty()
             && figures.voters == placement.voters.iter().copied().collect()
             && figures.learners == placement.learners.iter().copied().collect();
         // A collector that cannot write its files gives way by itself.
@@ -425,7 +433,7 @@ impl Steward {
 
     /// Says that this node leads nothing until it starts again.
     async fn announce(&self) {
-        let Some(description) = self.description.borrow().clone() else { return };
+        let Some(description) = self.storable_description() else { return };
         let leaving = Description { leaving: true, ..description };
         let change = self.change(Change::describe(self.meta.me(), &leaving));
         if timeout(ANNOUNCE, change).await.is_err() {

@@ -161,6 +161,8 @@ pub enum Kind {
     Socket,
     /// `HOST:PORT` that other machines can reach.
     Reach,
+    /// The name of a zone.
+    Zone,
     /// An address with a prefix length, abbreviated forms included (`0/0`, `10.1.0/24`).
     Network,
     /// `ADDRESS[:PORT]` or `[v6]:PORT`, or a network form with port as listeners have.

@@ -59,6 +59,7 @@ mod value;
 pub(crate) mod warm_up;
 pub mod web;
 pub mod web_url;
+pub mod zone;
 
 #[cfg(test)]
 mod tests;

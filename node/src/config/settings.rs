@@ -198,6 +198,8 @@ pub struct Server {
     pub cluster_listener: Option<SocketAddr>,
     /// `cluster-address` (Convoy's own): how other nodes reach it, see [`Server::reached_at`].
     pub cluster_address: Option<String>,
+    /// `cluster-zone` (Convoy's own), in lower case.
+    pub cluster_zone: Option<String>,
     /// `health-listener` (Convoy's own): where probes and metrics are answered over HTTP.
     pub health_listener: Option<SocketAddr>,
     /// `queue-partitions` (Convoy's own): Raft groups that hold messages; fixed at first start.

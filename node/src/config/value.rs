@@ -201,6 +201,7 @@ fn word(kind: Kind, token: &Token) -> Result<Value, String> {
             Ok(_) => Ok(Value::Text(text.to_owned())),
             Err(bad) => Err(bad.to_string()),
         },
+        Kind::Zone => super::zone::parse(text).map(Value::Text),
         Kind::Network => parse_network(text).map(Value::Network),
         Kind::Listen => parse_listen(text).map(Value::Listen),
         Kind::Host => parse_host(text).map(Value::Text),

@@ -9,6 +9,7 @@ mod passes;
 mod restraints;
 mod rows;
 pub mod tls;
+mod topology;
 pub mod warm_up;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,8 +32,9 @@ pub(crate) use restraints::restrain;
 pub(in crate::queue) use restraints::{read as read_word, row as word_row};
 pub(crate) use rows::BadRow;
 pub(in crate::queue) use rows::{octets_of, standing};
+pub use topology::{ReplicationFactor, TOPOLOGY_LEVEL};
 
-/// Replicas of a group, when there are enough nodes.
+/// The default replication factor. [`Cluster::replication_factor`] is the one in effect.
 pub const REPLICAS: usize = 3;
 
 /// The cluster as it is known here.
@@ -48,6 +50,8 @@ pub struct Cluster {
     pub tokens: BTreeMap<[u8; 32], Token>,
     /// Where groups should be. Groups without an entry stay where they are.
     pub placement: BTreeMap<GroupId, Placement>,
+    /// How many voters each group should have.
+    pub replication_factor: ReplicationFactor,
     /// The configuration that all nodes share, if one was pushed.
     pub configuration: Option<Configuration>,
     /// Versions of it, oldest first, without their texts; the last one is active.
@@ -135,6 +139,8 @@ pub struct Member {
     pub trust: String,
     /// There is no room for more mail on its disk.
     pub disk_full: bool,
+    /// Its `cluster-zone`.
+    pub zone: Option<String>,
 }
 
 /// A join token.
@@ -312,6 +318,8 @@ pub struct Description {
     pub trust: String,
     /// There is no room for more mail on its disk.
     pub disk_full: bool,
+    /// Its `cluster-zone`.
+    pub zone: Option<String>,
 }
 
 fn change(kind: Kind) -> Change {
@@ -366,6 +374,7 @@ impl Change {
             level,
             version: version.to_owned(),
             claim: claim.to_vec().into(),
+            zone: String::new(),
         }))
     }
 
@@ -384,6 +393,7 @@ impl Change {
             leaving: description.leaving,
             trust: description.trust.clone(),
             disk_full: description.disk_full,
+            zone: description.zone.clone().unwrap_or_default(),
         }))
     }
 

@@ -170,6 +170,7 @@ impl Draft {
                         | ClusterKind::Admit(_)
                         | ClusterKind::Describe(_)
                         | ClusterKind::SetStanding(_)
+                        | ClusterKind::SetReplicationFactor(_)
                 )
             ),
             // A report would count the attempt twice, a record would be a second row, and the index

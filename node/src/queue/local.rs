@@ -27,6 +27,7 @@ use super::membership::{self, addresses};
 use super::meta::MetaView;
 use super::model::Pressure;
 use super::open::{LAYOUT, open_store};
+use super::progress::{self, Progress};
 use super::proposer::{Failure, Proposer, Told, When};
 use super::raft::beat::Beats;
 use super::raft::group::{Group, Parts, Timing};
@@ -168,6 +169,7 @@ pub struct Queue {
     pub(super) reader: Reader,
     pub(super) meta: MetaView,
     pub(super) leaders: Leaders,
+    pub(super) progress: Progress,
     pub(super) node: NodeId,
     pub(super) pressure: watch::Receiver<Pressure>,
     pub(super) room: Arc<Room>,
@@ -257,6 +259,7 @@ impl Queue {
             reader: opened.reader,
             meta: opened.meta,
             leaders: Leaders::default(),
+            progress: Progress::default(),
             node,
             pressure,
             room,
@@ -290,6 +293,7 @@ impl Queue {
             pace::keep(Arc::clone(&self.groups), timing),
             leaders::follow(self),
             leaving::follow(self),
+            tokio::spawn(progress::sample(Arc::downgrade(self))),
             bodies::spawn(self),
             rebuild::spawn(self),
             scrub::spawn(self),

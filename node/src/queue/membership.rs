@@ -19,7 +19,7 @@ use super::machine::{Answer, MachineError, Row, Table};
 use super::meta;
 use super::model::{GroupFigures, Moved};
 use super::proposer::When;
-use super::raft::Peers;
+use super::raft::{Peers, members};
 use super::work::report_error;
 use crate::clock::Timestamp;
 use crate::id::{GroupId, NodeId};
@@ -122,11 +122,12 @@ impl Meta for Queue {
 
 impl Groups for Queue {
     fn figures(&self) -> Vec<GroupFigures> {
-        self.groups.values().map(|group| group.figures()).collect()
+        self.groups.values().map(|group| self.tracked_figures(group)).collect()
     }
 
     fn successors(&self, group: GroupId) -> Vec<NodeId> {
-        self.groups.get(&group).map(|group| group.successors()).unwrap_or_default()
+        let figures = self.groups.get(&group).map(|group| self.tracked_figures(group));
+        figures.map(|figures| members::successors(self.node, &figures)).unwrap_or_default()
     }
 
     fn move_to(
@@ -136,7 +137,7 @@ impl Groups for Queue {
     ) -> BoxFuture<'_, Result<Moved, String>> {
         Box::pin(async move {
             let group = self.groups.get(&group).ok_or_else(|| format!("no group {group} here"))?;
-            group.move_to(&placement).await
+            group.move_to(&placement, &self.tracked_figures(group)).await
         })
     }
 

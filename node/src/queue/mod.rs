@@ -36,6 +36,7 @@ pub mod model;
 mod open;
 mod packing;
 pub mod pattern;
+mod progress;
 mod proposer;
 pub mod raft;
 mod reads;

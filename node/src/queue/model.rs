@@ -357,6 +357,21 @@ pub struct GroupFigures {
     pub matched: BTreeMap<NodeId, u64>,
     /// On the leader: how long ago each replica was heard of. On others: how long ago the leader was.
     pub heard: BTreeMap<NodeId, Duration>,
+    /// The old and the new voters while they change; empty otherwise. `voters` is their union.
+    pub joint: Vec<BTreeSet<NodeId>>,
+    /// On the leader: the replicas that keep up with its log.
+    pub in_sync: Option<InSync>,
+    /// The log has not committed for several seconds, with entries pending or without a quorum.
+    pub stalled: bool,
+}
+
+/// The replicas that answer their leader and are at most a few seconds behind it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InSync {
+    /// A replica must have the log up to this index.
+    pub index: u64,
+    /// The replicas that do, including the leader's own.
+    pub nodes: BTreeSet<NodeId>,
 }
 
 impl GroupFigures {
@@ -389,12 +404,29 @@ impl GroupFigures {
         self.leader.is_some_and(hears) && self.is_at_work(me, Self::SILENCE)
     }
 
-    /// Voters that `me`, which leads the group, can lose while a majority stays. None for a group that
-    /// has no other.
+    /// The sets of voters that must each have a majority: two while the voters change.
+    #[must_use]
+    pub fn voter_sets(&self) -> &[BTreeSet<NodeId>] {
+        if self.joint.is_empty() { std::slice::from_ref(&self.voters) } else { &self.joint }
+    }
+
+    /// False when these are a leader's figures and the replica on `node` does not keep up.
+    #[must_use]
+    pub fn is_in_sync(&self, node: NodeId) -> bool {
+        self.in_sync.as_ref().is_none_or(|set| set.nodes.contains(&node))
+    }
+
+    /// In-sync voters that `me`, which leads the group, can lose while a majority stays. None for a
+    /// group that has no other.
     #[must_use]
     pub fn spare(&self, me: NodeId, recently: Duration) -> Option<usize> {
-        let voters = self.voters.len();
-        (voters > 1).then(|| self.answering(me, recently).saturating_sub(voters / 2 + 1))
+        let counts = |node: &&NodeId| {
+            (**node == me || self.hears(**node, recently)) && self.is_in_sync(**node)
+        };
+        let spare = |voters: &BTreeSet<NodeId>| {
+            voters.iter().filter(counts).count().saturating_sub(voters.len() / 2 + 1)
+        };
+        self.voter_sets().iter().map(spare).min().filter(|_| self.voters.len() > 1)
     }
 
     fn answering(&self, me: NodeId, recently: Duration) -> usize {

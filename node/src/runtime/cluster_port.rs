@@ -10,7 +10,7 @@ use super::founding::{seen, unavailable};
 use super::parts::Parts;
 use crate::admin::ports::{ClusterPort, Refusal};
 use crate::id::{GroupId, NodeId};
-use crate::queue::cluster::{Change, Changed, Cluster, Standing};
+use crate::queue::cluster::{Change, Changed, Cluster, ReplicationFactor, Standing};
 use crate::queue::door::{Groups as _, Meta as _};
 use crate::queue::model::GroupFigures;
 
@@ -75,6 +75,23 @@ impl ClusterPort for Port {
                 ))),
                 Err(error) => Err(unavailable(error)),
             }
+        }
+        .boxed()
+    }
+
+    fn zone(&self) -> Option<String> {
+        self.0.config.load().server.cluster_zone.clone()
+    }
+
+    fn set_replication_factor(&self, to: ReplicationFactor) -> BoxFuture<'_, Result<(), Refusal>> {
+        async move {
+            let changed = self.0.queue.change(Change::set_replication_factor(to)).await;
+            if changed.map_err(unavailable)? == Changed::Refused {
+                let text = "the cluster's level does not allow it: see mtactl cluster upgrade";
+                return Err(Refusal::Refused(text.to_owned()));
+            }
+            seen(&self.0.queue, |cluster| cluster.replication_factor == to).await;
+            Ok(())
         }
         .boxed()
     }

@@ -57,6 +57,7 @@ pub(super) async fn join(
         level: own.level,
         oldest_level: OLDEST_FORMAT,
         version: own.version,
+        zone: config.server.cluster_zone.clone(),
     };
     let credentials = Arc::clone(credentials);
     let waiting = |why: &str| {

@@ -17,7 +17,7 @@ use crate::cluster::steward::{Collecting, Left, Sending, Steward};
 use crate::delivery::Delivery;
 use crate::id::{GroupId, NodeId};
 use crate::queue::Queue;
-use crate::queue::cluster::{Cluster, Description, Standing, trust_mark};
+use crate::queue::cluster::{Cluster, Description, Standing, TOPOLOGY_LEVEL, trust_mark};
 use crate::queue::door::{Inbox as _, Meta as _};
 use crate::queue::model::Pressure;
 use crate::queue::raft::Peers;
@@ -124,10 +124,24 @@ fn names(groups: &[GroupId]) -> String {
 /// Keeps what this node says of itself current.
 async fn describe(parts: Arc<Parts>) {
     let mut tick = tokio::time::interval(DESCRIBE_EVERY);
+    let mut has_warned = false;
     loop {
         tick.tick().await;
         describe_now(&parts);
+        let is_ignored = is_zone_ignored(&parts);
+        if is_ignored && !has_warned {
+            warn!(
+                "cluster-zone has no effect below level {TOPOLOGY_LEVEL} (mtactl cluster upgrade)"
+            );
+        }
+        has_warned = is_ignored;
     }
+}
+
+/// Whether this node has a `cluster-zone` that the cluster's level cannot store.
+fn is_zone_ignored(parts: &Parts) -> bool {
+    parts.config.load().server.cluster_zone.is_some()
+        && !parts.queue.cluster().borrow().supports_topology()
 }
 
 /// Says what this node is now.
@@ -156,6 +170,7 @@ fn description(parts: &Parts) -> Description {
         configuration_version: in_force.version,
         configuration_refused: in_force.refused,
         egress_addresses: parts.tunnels.present().borrow().clone(),
+        zone: config.server.cluster_zone.clone(),
         ..founding::description(&config.server.host_name, address)
     }
 }

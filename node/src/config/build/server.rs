@@ -86,6 +86,7 @@ pub(super) fn server(
         admin_socket: top.path("admin-socket").unwrap_or_else(|| "/run/convoy/mtad.sock".into()),
         cluster_listener: socket(global, "cluster-listener"),
         cluster_address: top.text("cluster-address"),
+        cluster_zone: top.text("cluster-zone"),
         health_listener: endpoints(global, "health-listener", HEALTH_PORT).pop(),
         partitions: top.limit("queue-partitions").unwrap_or(8),
         max_bytes_in_flight: top.size_bytes("max-bytes-in-flight").unwrap_or(u64::MAX),

@@ -34,6 +34,16 @@ pub(super) const TABLE: &[Directive] = &[
               listener's own address, or, when it listens on all addresses, the first host-name \
               with its port.",
         ),
+    Directive::new("cluster-zone", GLOBAL, &[Arg::required("NAME", Kind::Zone)])
+        .node_local()
+        .since("convoy 0.1")
+        .example("cluster-zone eu-central-1a")
+        .doc(
+            "The failure domain of this node, such as an availability zone or a rack. The cluster \
+              spreads the replicas of each group over as many zones as it can, and mtactl cluster \
+              status says whether a whole zone may be lost. A name has up to 63 letters, digits, \
+              dots, hyphens and underscores; case is ignored. The cluster must be at level 2.",
+        ),
     Directive::new("health-listener", GLOBAL, &[Arg::required("ADDRESS[:PORT]", Kind::Endpoint)])
         .node_local()
         .at_restart()

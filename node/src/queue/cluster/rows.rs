@@ -101,6 +101,7 @@ impl Member {
             leaving: self.leaving,
             trust: self.trust.clone(),
             disk_full: self.disk_full,
+            zone: self.zone.clone(),
         }
     }
 
@@ -127,6 +128,7 @@ impl Member {
             leaving: self.leaving,
             trust: self.trust.clone(),
             disk_full: self.disk_full,
+            zone: self.zone.clone().unwrap_or_default(),
         }
     }
 
@@ -146,6 +148,7 @@ impl Member {
             leaving: row.leaving,
             trust: row.trust,
             disk_full: row.disk_full,
+            zone: Some(row.zone).filter(|zone| !zone.is_empty()),
         })
     }
 }

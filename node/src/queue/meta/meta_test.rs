@@ -4,7 +4,7 @@ use crate::id::{GroupId, MessageId, NodeId, Role};
 use crate::queue::cluster::tls::{ReportState, StsPolicy, TlsDay, TlsPolicyCounts};
 use crate::queue::cluster::{
     BrokenHost, Change, Configuration, Description, Identity, OperatorPass, OtherAuthority,
-    Placement, Serial, Standing, TicketSecret, trust_mark,
+    Placement, ReplicationFactor, Serial, Standing, TicketSecret, trust_mark,
 };
 use crate::queue::command::{Draft, entry};
 use crate::queue::machine::Memory;
@@ -585,4 +585,28 @@ fn cold_virtual_mtas_have_their_number_on_each_day_and_begin_anew_after_a_month(
     let row = |domain| meta.state.get(Table::State, &rows::warm_up(domain, "cold")).unwrap();
     assert!(row("a").is_some() && row("b").is_none(), "what is old goes");
     assert_eq!(meta.cluster().index, 0, "who watches the cluster is not disturbed");
+}
+
+#[test]
+fn zones_and_the_replication_factor_are_stored_from_level_two_on() {
+    let mut meta = Meta::founded();
+    let zoneless = Description { address: "a:1".to_owned(), level: 2, ..Description::default() };
+    let zoned = Description { zone: Some("a".to_owned()), ..zoneless.clone() };
+    let five = Change::set_replication_factor(ReplicationFactor::Five);
+    assert_eq!(meta.change(&Change::describe(NodeId(1), &zoneless)), Answer::Done);
+    let before = meta.state.clone();
+    assert_eq!(meta.change(&Change::describe(NodeId(1), &zoned)), Answer::Done);
+    assert_eq!(meta.change(&five), Answer::Refused);
+    assert_eq!(meta.state, before, "level 1 has the rows that an older program writes");
+
+    assert_eq!(meta.change(&Change::raise_level(2)), Answer::Done);
+    assert_eq!(meta.change(&Change::describe(NodeId(1), &zoned)), Answer::Done);
+    assert_eq!(meta.change(&five), Answer::Done);
+    meta.change(&Change::add_token([7; 32], Timestamp(meta.now + 10), None));
+    let admit = Change::admit([7; 32], [7; 32], "b:1", "b", 2, "").in_zone(Some("b".to_owned()));
+    assert_eq!(meta.change(&admit), Answer::Number(2));
+    let cluster = meta.cluster();
+    let zones: Vec<_> = cluster.members.values().map(|member| member.zone.as_deref()).collect();
+    assert_eq!(zones, [Some("a"), Some("b")]);
+    assert_eq!(cluster.replication_factor, ReplicationFactor::Five);
 }

@@ -8,6 +8,7 @@ mod restraints;
 mod roster;
 mod rows;
 mod tls;
+mod topology;
 mod warm_up;
 
 use std::sync::Arc;

@@ -11,7 +11,7 @@ use convoy_proto::storage::cluster_change::{
 };
 use prost::Message;
 
-use super::{decode, passes, restore, restraints, rows, tls, warm_up};
+use super::{decode, passes, restore, restraints, rows, tls, topology, warm_up};
 use crate::clock::Timestamp;
 use crate::id::{GroupId, NodeId};
 use crate::queue::cluster::{
@@ -70,7 +70,7 @@ pub(super) fn each(
     Ok(())
 }
 
-fn number(view: &dyn View, key: &[u8]) -> Result<Option<u64>, MachineError> {
+pub(super) fn number(view: &dyn View, key: &[u8]) -> Result<Option<u64>, MachineError> {
     let Some(row) = view.get(Table::State, key)? else { return Ok(None) };
     let bytes = row.as_slice().try_into().map_err(|_| BadRow("a number"))?;
     Ok(Some(u64::from_be_bytes(bytes)))
@@ -131,6 +131,7 @@ impl Roster {
         })?;
         tls::open(view, &mut cluster)?;
         restraints::open(view, &mut cluster)?;
+        topology::open(view, &mut cluster)?;
         cluster.next_node = number(view, rows::NEXT_NODE)?.unwrap_or(0);
         Ok(Self { formats, cluster, changed: true })
     }
@@ -169,6 +170,9 @@ impl Roster {
             }
             Kind::BrokenTls(broken) => self.broken_tls(at, broken, changes)?,
             Kind::RaiseLevel(raise) => self.raise_level(raise.level, changes)?,
+            Kind::SetReplicationFactor(set) => {
+                topology::set_factor(&mut self.cluster, set.voters, changes)
+            }
             Kind::NextAuthority(next) => self.next_authority(next, changes),
             Kind::SwitchAuthority(_) => self.switch_authority(at, changes),
             Kind::ForgetAuthority(_) => self.forget_authority(changes),
@@ -282,6 +286,7 @@ impl Roster {
             admitted_at: Timestamp(at.proposed_at),
             replaces: token.replaces,
             claim,
+            zone: self.cluster.storable_zone(Some(admit.zone)),
             ..Member::default()
         };
         self.put_member(node, member, changes);
@@ -310,6 +315,7 @@ impl Roster {
             leaving: describe.leaving,
             trust: describe.trust,
             disk_full: describe.disk_full,
+            zone: self.cluster.storable_zone(Some(describe.zone)).unwrap_or_default(),
             ..known.row(node)
         })?;
         self.put_member(node, told, changes);

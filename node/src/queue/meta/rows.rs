@@ -12,6 +12,8 @@ pub(super) const IDENTITY: &[u8] = b"cluster/identity";
 pub(super) const NEXT_NODE: &[u8] = b"cluster/next-node";
 /// Formats that may be proposed.
 pub(super) const LEVEL: &[u8] = b"cluster/level";
+/// The replication factor, once it has been set.
+pub(super) const REPLICATION_FACTOR: &[u8] = b"cluster/replication-factor";
 /// Ticket secrets, all in one row.
 pub(super) const TICKETS: &[u8] = b"cluster/tickets/";
 /// Members.

@@ -53,7 +53,27 @@ fn names(nodes: &BTreeSet<u64>) -> String {
 fn keeps_up(figures: &GroupFigures, node: NodeId) -> bool {
     let matched = figures.matched.get(&node).copied().unwrap_or(0);
     let heard = figures.heard.get(&node).is_some_and(|since| *since < SILENCE);
-    heard && matched + LAG >= figures.last
+    heard && matched + LAG >= figures.last && figures.is_in_sync(node)
+}
+
+/// Members that could take over from `me` at once: voters that answer and have the log.
+pub(crate) fn successors(me: NodeId, figures: &GroupFigures) -> Vec<NodeId> {
+    let fit = |node: &&NodeId| **node != me && keeps_up(figures, **node);
+    figures.voters.iter().filter(fit).copied().collect()
+}
+
+/// The replicas that must catch up before `wanted` may become the voters. Every new voter must
+/// have the log, and so must a majority of `wanted`: the change could never commit without one, and
+/// would block a group that works.
+fn awaited(me: NodeId, figures: &GroupFigures, wanted: &BTreeSet<u64>) -> BTreeSet<u64> {
+    let behind = |id: &u64| *id != me.0 && !keeps_up(figures, NodeId(*id));
+    let mut late: BTreeSet<u64> = wanted.iter().copied().filter(behind).collect();
+    let has_majority = 2 * late.len() < wanted.len();
+    // A change that has begun must be finished in any case.
+    if has_majority || !figures.joint.is_empty() {
+        late.retain(|id| !figures.voters.contains(&NodeId(*id)));
+    }
+    late
 }
 
 /// As the leader sees it: the first entry that a replica lacks of those that answer.
@@ -103,7 +123,7 @@ impl Group {
         self.leader().is_some_and(|node| node != self.parts.node)
     }
 
-    /// How it stands here.
+    /// How it stands here at this instant. `queue::progress` fills in `in_sync` and `stalled`.
     pub(crate) fn figures(&self) -> GroupFigures {
         let metrics = self.snapshot_of_metrics();
         let membership = &metrics.membership_config;
@@ -119,6 +139,8 @@ impl Group {
             let since = monotonic().saturating_duration_since(at);
             (NodeId(leader), since)
         });
+        let sets = membership.get_joint_config();
+        let joint = sets.iter().filter(|_| sets.len() > 1);
         GroupFigures {
             group: self.id(),
             leader: metrics.current_leader.map(NodeId),
@@ -131,14 +153,10 @@ impl Group {
             applied: index(&metrics.last_applied),
             matched: matched.map(|(node, id)| (NodeId(*node), index(id))).collect(),
             heard: heard.chain(leader_heard).collect::<BTreeMap<_, _>>(),
+            joint: joint.map(|set| set.iter().copied().map(NodeId).collect()).collect(),
+            in_sync: None,
+            stalled: false,
         }
-    }
-
-    /// Members that could take over at once: voters that have been heard of and have the log.
-    pub(crate) fn successors(&self) -> Vec<NodeId> {
-        let figures = self.figures();
-        let fit = |node: &&NodeId| **node != self.parts.node && keeps_up(&figures, **node);
-        figures.voters.iter().filter(fit).copied().collect()
     }
 
     /// Hands leadership to another voter. It is taken when [`Group::leader`] says so.
@@ -150,7 +168,11 @@ impl Group {
     /// Makes one step from the members as they are to those that `placement` names. To be called
     /// by the leader, again and again until it says [`Moved::There`]. A leader that `placement` does
     /// not name as a voter gets as far as others can lead.
-    pub(crate) async fn move_to(&self, placement: &Placement) -> Result<Moved, String> {
+    pub(crate) async fn move_to(
+        &self,
+        placement: &Placement,
+        figures: &GroupFigures,
+    ) -> Result<Moved, String> {
         let metrics = self.snapshot_of_metrics();
         let now = metrics.membership_config.clone();
         let committed = metrics.committed_membership_config.log_id() == now.log_id();
@@ -162,7 +184,8 @@ impl Group {
         // A leader that does not vote would go on leading, and say so to nobody. It votes until
         // another one leads, to whom the caller hands over when sessions have ended.
         let leaves = !wanted.contains(&self.parts.node.0);
-        let heir = self.successors().into_iter().find(|node| wanted.contains(&node.0));
+        let heir =
+            successors(self.parts.node, figures).into_iter().find(|node| wanted.contains(&node.0));
         if let Some(heir) = heir.filter(|_| leaves) {
             return Ok(Moved::Waiting(format!("{heir} has to lead first")));
         }
@@ -174,11 +197,7 @@ impl Group {
             return Ok(Moved::Step(format!("new replicas on {}", names(&missing))));
         }
         if now.get_joint_config().len() > 1 || voters(&now) != wanted {
-            let figures = self.figures();
-            // A voter that does not answer would count against the majority.
-            let behind = |id: &u64| *id != self.parts.node.0 && !keeps_up(&figures, NodeId(*id));
-            let new: BTreeSet<u64> = wanted.difference(&voters(&now)).copied().collect();
-            let late: BTreeSet<u64> = new.iter().copied().filter(behind).collect();
+            let late = awaited(self.parts.node, figures, &wanted);
             if !late.is_empty() {
                 let text = format!("waiting for the replicas on {} to catch up", names(&late));
                 return Ok(Moved::Waiting(text));
@@ -216,6 +235,29 @@ impl Group {
 mod tests {
     use super::super::convert::RaftLogId;
     use super::*;
+
+    #[test]
+    fn voters_change_only_to_a_set_that_can_commit() {
+        // Voters, nodes that are down, wanted voters, and the nodes that the change waits for.
+        for (voters, down, wanted, expected) in [
+            (3, &[][..], &[1, 2, 3, 4, 5][..], &[][..]),
+            (3, &[5], &[1, 2, 3, 4, 5], &[5]),
+            (3, &[2], &[1, 2, 3, 4, 5], &[]),
+            (5, &[2], &[1, 2, 3], &[]),
+            (5, &[2, 3], &[1, 2, 3], &[2, 3]),
+            (5, &[2, 3], &[1, 4, 5], &[]),
+            (3, &[2], &[1, 2], &[2]),
+        ] {
+            let up = (1..=5).filter(|id| !down.contains(id));
+            let figures = GroupFigures {
+                voters: (1..=voters).map(NodeId).collect(),
+                heard: up.map(|id| (NodeId(id), Duration::ZERO)).collect(),
+                ..GroupFigures::default()
+            };
+            let late = awaited(NodeId(1), &figures, &wanted.iter().copied().collect());
+            assert_eq!(Vec::from_iter(late), expected, "{voters} to {wanted:?} without {down:?}");
+        }
+    }
 
     #[test]
     fn the_log_is_kept_for_one_that_takes_long_to_write_it() {

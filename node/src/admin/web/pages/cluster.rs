@@ -50,11 +50,16 @@ pub(super) fn members(html: &mut Html, reply: &proto::ClusterStatusReply) {
         (0, some) => format!("one of {}", names(some)),
         (any, _) => format!("any {any}"),
     };
-    html.facts(&[("Nodes that may be lost now", can_lose)]);
+    let has_zones = reply.members.iter().any(|member| !member.zone.is_empty());
+    let mut facts = vec![("Nodes that may be lost now", can_lose)];
+    facts.extend(has_zones.then(|| ("Zones that may be lost now", spare_zones(reply))));
+    facts.push(("Replication factor", reply.replication_factor.to_string()));
+    html.facts(&facts);
     let head = ["node", "name", "address", "standing", "version"].map(Cell::text).into_iter();
     let head = head.chain(["leads", "replicas", "configuration"].map(Cell::number));
+    let head = head.chain(has_zones.then(|| Cell::text("zone")));
     let rows = reply.members.iter().map(|member| {
-        vec![
+        let mut cells = vec![
             Cell::text(format_args!("n{}", member.node)),
             Cell::text(&member.name),
             Cell::text(&member.address),
@@ -63,7 +68,9 @@ pub(super) fn members(html: &mut Html, reply: &proto::ClusterStatusReply) {
             Cell::number(member.leads),
             Cell::number(member.replicas),
             Cell::number(member.configuration_version),
-        ]
+        ];
+        cells.extend(has_zones.then(|| Cell::text(&member.zone)));
+        cells
     });
     html.heading("Members").table(&head.collect::<Vec<_>>(), rows);
     let rows = reply.groups.iter().map(|group| {
@@ -83,6 +90,14 @@ pub(super) fn members(html: &mut Html, reply: &proto::ClusterStatusReply) {
     let head = ["group", "leader", "replicas"].map(Cell::text).into_iter();
     let head = head.chain([Cell::number("entries behind")]);
     html.heading("Partitions").table(&head.collect::<Vec<_>>(), rows);
+}
+
+fn spare_zones(reply: &proto::ClusterStatusReply) -> String {
+    match reply.can_lose_zones.as_slice() {
+        _ if reply.can_lose_any_zone => "any one zone".to_owned(),
+        [] => "none".to_owned(),
+        some => some.join(" or "),
+    }
 }
 
 fn standing(member: &proto::ClusterMember) -> &'static str {

@@ -1,0 +1,60 @@
+//! `cluster replicas`: shows and sets the replication factor.
+
+use convoy_proto::admin::{ClusterStatusReply, SetReplicationFactorRequest};
+use serde_json::json;
+
+use crate::client::Client;
+use crate::commands::Done;
+use crate::error::Error;
+use crate::output::{Answer, Output};
+
+pub(super) const EXAMPLES: &str = "Examples:
+  mtactl cluster replicas
+  mtactl cluster replicas 5
+
+With 3 replicas any one node may be lost, with 5 any two. The command returns at once; replicas are
+added or removed in the background while mail flows, and `cluster status` shows the progress.";
+
+pub(super) async fn show(mut client: Client, output: &Output) -> Done {
+    let reply = super::ask(&mut client).await?;
+    if reply.members.is_empty() {
+        let text = "the replication factor belongs to the whole cluster: leave out --local";
+        return Err(Error::Local(text.to_owned()));
+    }
+    let data = json!({
+        "replicationFactor": reply.replication_factor,
+        "configuredReplicationFactor": configured(&reply),
+    });
+    Ok(output.answer(&Answer::data(format!("{}\n", line(&reply)), data))?)
+}
+
+pub(super) async fn set(mut client: Client, output: &Output, factor: u32) -> Done {
+    let reply = client.set_replication_factor(SetReplicationFactorRequest { factor }).await?;
+    let previous = reply.into_inner().previous;
+    let message = if previous == factor {
+        format!("The replication factor is set to {factor} already. Nothing was changed.")
+    } else {
+        format!(
+            "The replication factor changes from {previous} to {factor}. Replicas move in the \
+             background: see mtactl cluster status."
+        )
+    };
+    let data = json!({"configuredReplicationFactor": factor, "changed": previous != factor});
+    Ok(output.answer(&Answer { text: String::new(), data, message })?)
+}
+
+/// The configured factor. An older node does not send it, and supports only 3.
+pub(super) fn configured(reply: &ClusterStatusReply) -> u32 {
+    reply.configured_replication_factor.max(3)
+}
+
+/// The line of `cluster status`: the fewest voters that a group has, and the configured factor if
+/// the groups are not there yet. A default cluster of one or two nodes shows only its voters.
+pub(super) fn line(reply: &ClusterStatusReply) -> String {
+    let (actual, configured) = (reply.replication_factor, configured(reply));
+    let has_more = reply.groups.iter().any(|group| group.voters.len() > configured as usize);
+    if has_more || (configured > 3 && actual != configured) {
+        return format!("Replication factor: {actual} (configured: {configured})");
+    }
+    format!("Replication factor: {actual}")
+}

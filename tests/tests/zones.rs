@@ -1,0 +1,170 @@
+//! Real nodes in zones: the loss of a zone, five replicas, and what the status says of both.
+
+use std::io::Write as _;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use convoy_tests::cluster::{Cluster, Plan};
+use convoy_tests::history::Sent;
+use convoy_tests::laws::{Tolerance, judge};
+use convoy_tests::load::{Load, Pace, Source};
+use convoy_tests::node::eventually;
+use convoy_tests::place::Place;
+use convoy_tests::programs::free_port;
+use convoy_tests::trial::{Setting, Target, Trial};
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+
+/// Messages a second.
+const RATE: f64 = 15.0;
+
+/// Adds a line to a node's own configuration file.
+fn configure(cluster: &Cluster, node: u8, line: &str) -> Result<()> {
+    let path = cluster.member(node).directory.join("config");
+    Ok(writeln!(std::fs::File::options().append(true).open(path)?, "\n{line}")?)
+}
+
+/// Starts one node for each letter under load, then puts it in the zone of that name.
+async fn start(directory: &TempDir, zones: &str) -> Result<(Trial, Source)> {
+    let target = Target { domain: "a.example".to_owned(), ..Target::default() };
+    let (nodes, directory) = (u8::try_from(zones.len())?, directory.path().to_owned());
+    let mut setting = Setting::new(nodes, Place::loopback(), directory, vec![target]);
+    setting.more = "queue-partitions 4\n".to_owned();
+    let trial = Trial::start(setting).await?;
+    let load = Load {
+        connections: zones.len(),
+        pace: Pace::Open(RATE),
+        retries: 1000,
+        ..trial.load(u32::MAX)
+    };
+    let source = trial.send(load);
+    for (node, zone) in (0..).zip(zones.chars()) {
+        configure(&trial.cluster, node, &format!("cluster-zone {zone}"))?;
+    }
+    trial.cluster.ask(&["reload"]).await?;
+    Ok((trial, source))
+}
+
+/// Waits until `cluster status` contains all of `texts` and no group is moving.
+async fn status_says(cluster: &Cluster, texts: &[&str]) -> Result<()> {
+    let mut last = String::new();
+    let waited = eventually("the status", async || {
+        last = cluster.ask(&["cluster", "status"]).await.ok()?;
+        let is_settled = !last.contains("on their way");
+        (is_settled && texts.iter().all(|text| last.contains(text))).then_some(())
+    })
+    .await;
+    waited.with_context(|| format!("expected {texts:?} in:\n{last}\n{}", cluster.logs()))
+}
+
+/// Waits until 20 more messages are accepted, and one is delivered.
+async fn mail_flows(trial: &Trial, source: &Source) -> Result<()> {
+    let (since, before) = (trial.now(), source.accepted());
+    eventually("accepted mail", async || (source.accepted() > before + 20).then_some(())).await?;
+    eventually("delivered mail", async || trial.ledger.first_taken(since, |_| true).map(drop)).await
+}
+
+/// Stops the load, and checks that every accepted recipient has an accounting row.
+async fn settle(trial: &Trial, source: Source) -> Result<Vec<Sent>> {
+    let sent = source.stop().await;
+    let missing = trial.settle(&sent, Duration::from_secs(60)).await;
+    ensure!(missing.is_empty(), "not delivered: {missing:?}\n{}", trial.cluster.logs());
+    Ok(sent)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn six_nodes_in_three_zones_survive_the_loss_of_a_zone() -> Result<()> {
+    let directory = TempDir::new()?;
+    let (mut trial, source) = start(&directory, "aabbcc").await?;
+    status_says(&trial.cluster, &["Can lose: any one of", "Can lose: any one zone"]).await?;
+    let status = trial.cluster.json(0, &["cluster", "status"]).await?;
+    assert_eq!(status["canLoseZones"], Value::from(["a", "b", "c"].as_slice()), "{status}");
+    assert_eq!(status["member"][5]["zone"], "c", "{status}");
+
+    trial.kill(0).await?;
+    trial.kill(1).await?;
+    status_says(&trial.cluster, &["Can lose: no zone"]).await?;
+    mail_flows(&trial, &source).await?;
+    // Accounting rows and a change of the meta group show that those groups work, too.
+    settle(&trial, source).await?;
+    trial.cluster.ask(&["pause", "queue", "other.example/*"]).await?;
+
+    trial.cluster.restart(0).await?;
+    trial.cluster.restart(1).await?;
+    status_says(&trial.cluster, &["Can lose: any one zone"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_replication_factor_goes_from_three_to_five_and_back_under_load() -> Result<()> {
+    let directory = TempDir::new()?;
+    let (mut trial, source) = start(&directory, "aabbc").await?;
+    let refused = trial.cluster.ask(&["cluster", "replicas", "4"]).await;
+    ensure!(refused.is_err_and(|error| error.to_string().contains("must be 3 or 5")));
+    let same = trial.cluster.ask(&["cluster", "replicas", "3"]).await?;
+    ensure!(same.contains("Nothing was changed"), "{same}");
+
+    trial.cluster.ask(&["cluster", "replicas", "5"]).await?;
+    let five = ["Replication factor: 5\n", "Can lose: any 2 of", "Can lose: any one zone"];
+    status_says(&trial.cluster, &five).await?;
+    // Two nodes of different zones.
+    trial.kill(0).await?;
+    trial.kill(4).await?;
+    mail_flows(&trial, &source).await?;
+    trial.cluster.restart(0).await?;
+    trial.cluster.restart(4).await?;
+    status_says(&trial.cluster, &five).await?;
+
+    trial.cluster.ask(&["cluster", "replicas", "3"]).await?;
+    let three = ["Replication factor: 3\n", "Can lose: any one of", "Can lose: any one zone"];
+    status_says(&trial.cluster, &three).await?;
+    mail_flows(&trial, &source).await?;
+
+    let sent = settle(&trial, source).await?;
+    eventually("an audit that adds up", async || trial.cluster.ask(&["audit"]).await.ok()).await?;
+    let judgement = judge(&trial.history(sent).await?, Tolerance::default());
+    let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();
+    ensure!(broken.is_empty(), "{}\n{:?}", broken.join("\n"), judgement.figures);
+    Ok(())
+}
+
+async fn metrics(port: u16) -> Result<String> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
+    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n").await?;
+    let mut page = String::new();
+    stream.read_to_string(&mut page).await?;
+    Ok(page)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_that_does_not_commit_is_reported_within_ten_seconds() -> Result<()> {
+    let directory = TempDir::new()?;
+    let plan = Plan::new(3, directory.path(), "queue-partitions 1\n".to_owned());
+    let (mut cluster, port) = (Cluster::found(plan).await?, free_port()?);
+    cluster.terminate(0).await?;
+    configure(&cluster, 0, &format!("health-listener 127.0.0.1:{port}"))?;
+    cluster.restart(0).await?;
+    status_says(&cluster, &["Can lose: any one of n1 n2 n3"]).await?;
+    let is_stalled = async || {
+        let page = metrics(port).await.ok()?;
+        Some(page.contains("convoy_group_stalled{group=\"p0\"} 1"))
+    };
+    assert_eq!(is_stalled().await, Some(false));
+
+    cluster.kill(1).await?;
+    cluster.kill(2).await?;
+    let since = Instant::now();
+    eventually("the metric", async || is_stalled().await?.then_some(())).await?;
+    ensure!(since.elapsed() < Duration::from_secs(10), "only after {:?}", since.elapsed());
+    status_says(&cluster, &["p0 does not commit", "Can lose: no node"]).await?;
+    let log = cluster.member(0).directory.join("mtad.log");
+    eventually("the log line", async || {
+        std::fs::read_to_string(&log).ok()?.contains("p0 does not commit").then_some(())
+    })
+    .await?;
+
+    cluster.restart(1).await?;
+    eventually("the metric to clear", async || (!is_stalled().await?).then_some(())).await
+}
