@@ -207,6 +207,16 @@ groups:
             these messages again.
           next: mtactl list --unknown
 
+      - alert: ConvoyResultNotRecorded
+        expr: sum by (job) (increase(convoy_unrecorded_recipients_total[1h])) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $value | printf "%.0f" }} recipients of {{ $labels.job }} are held'
+          description: >-
+            Their results could not be recorded, so they are not sent again until an operator releases
+            them. The log names the messages.
+          next: mtactl list
+
       - alert: ConvoyAccountingWaits
         expr: convoy_accounting_failing == 1
         for: 5m

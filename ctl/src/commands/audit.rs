@@ -22,7 +22,10 @@ Every partition is read on all its replicas as it is after the same log entry, w
 What must hold: accepted = delivered + bounced + deleted + queued; counters and rows agree;
 recipients wait in their queues exactly when they are open and not paused; all bodies are there;
 accounting rows made = acknowledged + waiting; replicas are equal. Exit code 1 when something
-does not add up.";
+does not add up.
+
+Possible duplicates are recipients that have ever had an attempt with an unknown result. They are
+counted from cluster level 2 on, and do not change the exit code.";
 
 /// Options of `audit`.
 #[derive(Args, Debug)]
@@ -74,6 +77,7 @@ fn figures(p: &AuditedPartition) -> AuditFigures {
         delivered: counted.delivered,
         bounced: counted.bounced,
         deleted: counted.deleted,
+        possible_duplicates: counted.possible_duplicates,
         ..found
     }
 }
@@ -90,12 +94,18 @@ fn total(reply: &AuditReply) -> AuditFigures {
         sum.held += f.held;
         sum.due += f.due;
         sum.unknown += f.unknown;
+        sum.possible_duplicates += f.possible_duplicates;
         sum.rows_made += f.rows_made;
         sum.rows_acknowledged += f.rows_acknowledged;
         sum.rows_waiting += f.rows_waiting;
         sum.bodies += f.bodies;
     }
     sum
+}
+
+/// None where the cluster does not count them.
+fn possible_duplicates(reply: &AuditReply, figures: &AuditFigures) -> Option<u64> {
+    reply.counts_duplicates.then_some(figures.possible_duplicates)
 }
 
 fn text(reply: &AuditReply) -> String {
@@ -145,7 +155,9 @@ fn text(reply: &AuditReply) -> String {
         row(&p.name, &figures(p), names.join(" "));
     }
     row("total", &total(reply), String::new());
-    let mut text = format!("{}\n{}", mail.text(), kept.text());
+    let duplicates = possible_duplicates(reply, &total(reply))
+        .map_or_else(|| "not counted below cluster level 2".to_owned(), |n| n.to_string());
+    let mut text = format!("{}\n{}\nPossible duplicates: {duplicates}\n", mail.text(), kept.text());
     for p in &reply.partitions {
         for finding in &p.findings {
             text.push_str(&format!("{}: {}\n", p.name, plain(finding)));
@@ -164,6 +176,7 @@ fn data(reply: &AuditReply) -> Value {
             "counted": numbers(&p.counted.unwrap_or_default()),
             "found": numbers(&p.found.unwrap_or_default()),
             "difference": i64::try_from(difference(&figures(p))).unwrap_or(i64::MAX),
+            "possibleDuplicates": possible_duplicates(reply, &figures(p)),
             "checksum": p.checksum, "equalReplicas": p.agreeing, "unfinished": p.unfinished,
             "finding": p.findings, "moreFindings": p.more_findings,
         })
@@ -173,6 +186,7 @@ fn data(reply: &AuditReply) -> Value {
         "partition": reply.partitions.iter().map(partition).collect::<Vec<_>>(),
         "total": numbers(&sum),
         "difference": i64::try_from(difference(&sum)).unwrap_or(i64::MAX),
+        "possibleDuplicates": possible_duplicates(reply, &sum),
         "findings": findings(reply),
         "missing": missing::data(&reply.missing),
     })
@@ -231,9 +245,24 @@ total            10          6        1        0       3           0        0
 partition  bodies  rows made  acknowledged  waiting  equal replicas
 p0              2         17            12        5  n1 n2 n3
 total           2         17            12        5
+
+Possible duplicates: not counted below cluster level 2
 ";
         assert_eq!(text(&reply(&[])), expected);
         assert_eq!(data(&reply(&[]))["difference"], 0);
+    }
+
+    #[test]
+    fn possible_duplicates_are_summed_where_they_are_counted_and_are_no_finding() {
+        let mut reply = reply(&[]);
+        assert_eq!(data(&reply)["possibleDuplicates"], Value::Null);
+        reply.counts_duplicates = true;
+        reply.partitions[0].counted.as_mut().unwrap().possible_duplicates = 2;
+        reply.partitions.push(reply.partitions[0].clone());
+        assert!(text(&reply).ends_with("Possible duplicates: 4\n"), "{}", text(&reply));
+        assert_eq!(data(&reply)["possibleDuplicates"], 4);
+        assert_eq!(data(&reply)["partition"][0]["possibleDuplicates"], 2);
+        assert_eq!(findings(&reply), 0);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use super::service::Ports;
 use super::spread::{self, Scope};
 use crate::id::{GroupId, NodeId};
 use crate::queue::audit::{AuditFigures, Audited};
+use crate::queue::codec::DUPLICATES_FORMAT;
 use crate::queue::door::{AuditError, AuditPoint};
 use crate::queue::model::{GroupFigures, OutboxPosition};
 
@@ -37,7 +38,9 @@ pub(super) async fn audit(
         return Ok(with_marks(ports, one));
     }
     let Told { views, missing, .. } = members::told(ports, scope).await;
-    let mut reply = proto::AuditReply { missing, ..proto::AuditReply::default() };
+    let counts_duplicates = ports.meta.cluster().borrow().level >= DUPLICATES_FORMAT;
+    let mut reply =
+        proto::AuditReply { missing, counts_duplicates, ..proto::AuditReply::default() };
     let mut marks = read_marks(marks(ports));
     for (group, replicas) in partitions(&views) {
         let said = compare(ports, &request, group, &replicas, &mut marks).await;
@@ -249,7 +252,7 @@ fn check_marks(partition: &mut proto::AuditedPartition, marks: &BTreeMap<GroupId
 
 /// What this node says of a partition. The marks are taken afterwards: rows are acknowledged all the time.
 fn with_marks(ports: &Ports, one: proto::AuditedPartition) -> proto::AuditReply {
-    proto::AuditReply { partitions: vec![one], missing: vec![], marks: marks(ports) }
+    proto::AuditReply { partitions: vec![one], marks: marks(ports), ..Default::default() }
 }
 
 fn marks(ports: &Ports) -> Vec<proto::AuditMark> {
@@ -298,6 +301,7 @@ const fn figures(f: AuditFigures) -> proto::AuditFigures {
         held: f.held,
         due: f.due,
         unknown: f.unknown,
+        possible_duplicates: f.possible_duplicates,
         rows_made: f.rows_made,
         rows_acknowledged: f.rows_acknowledged,
         rows_waiting: f.rows_waiting,

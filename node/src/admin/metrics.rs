@@ -170,6 +170,8 @@ fn mail(page: &mut Page, figures: &Figures) {
 fn attempts(page: &mut Page, attempts: &Attempts) {
     let about = "Times that a recipient was refused for now, since the start.";
     page.one("convoy_deferred_recipients_total", "counter", about, attempts.deferred);
+    let about = "Recipients held since the start because their result could not be recorded.";
+    page.one("convoy_unrecorded_recipients_total", "counter", about, attempts.unrecorded);
     page.family(
         "convoy_bounced_recipients_total",
         "counter",
@@ -443,6 +445,7 @@ mod tests {
                 bounced: [0, 40, 0, 0, 0, 0, 0, 41],
                 delivered: [1, 0, 2, 0, 0, 0, 0, 4],
                 delivered_after_s: 42.5,
+                unrecorded: 43,
             },
             waiting_rows: 14,
             accounting_fails: true,
@@ -488,6 +491,7 @@ mod tests {
             "convoy_delivery_seconds_sum 42.5",
             "convoy_delivery_seconds_count 7",
             "convoy_unknown_recipients_total 36",
+            "convoy_unrecorded_recipients_total 43",
             "convoy_accounting_rows_waiting 14",
             "convoy_accounting_failing 1",
             r#"convoy_webhook_batches_waiting{file="hook.json"} 34"#,

@@ -100,6 +100,11 @@ impl Counters {
         }
     }
 
+    /// Counts recipients that were held because their result could not be recorded.
+    pub(crate) fn count_unrecorded(&self, recipients: usize) {
+        self.attempts.lock().unrecorded += recipients as u64;
+    }
+
     /// Counts recipients of a message of so many bytes that was received so long ago.
     pub(crate) fn count_delivery(&self, recipients: usize, bytes: usize, after: Duration) {
         if recipients > 0 {

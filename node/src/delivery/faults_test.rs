@@ -131,7 +131,7 @@ async fn a_result_that_is_refused_as_too_large_holds_its_recipients() {
     *site.queue.too_large.lock() = false;
     site.queue.submit(Message::default());
     site.queue.until(|state| (state.count(Class::Delivered) == 1).then_some(())).await;
-    assert_eq!(sink.messages().len(), 2);
+    assert_eq!((sink.messages().len(), site.delivery.counters().attempts().unrecorded), (2, 2));
 }
 
 #[actix_rt::test]

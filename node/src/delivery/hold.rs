@@ -94,5 +94,6 @@ async fn hold(env: &Environment, term: u64, id: Option<MessageId>, report: &Repo
     }
     let (count, reason) = (report.results.len(), &first.outcome.reason);
     tracing::error!("message {id}: {count} recipient(s) {reason}: mtactl show message {id}");
+    env.board.counters.count_unrecorded(count);
     true
 }

@@ -55,6 +55,8 @@ pub struct Attempts {
     pub delivered: [u64; BOUNDS_S.len() + 1],
     /// What these took from reception to delivery, added up, in seconds.
     pub delivered_after_s: f64,
+    /// Held because their result could not be recorded.
+    pub unrecorded: u64,
 }
 
 impl Attempts {
