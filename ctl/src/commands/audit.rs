@@ -3,10 +3,14 @@
 use std::time::Duration;
 
 use clap::Args;
-use convoy_proto::admin::{AuditFigures, AuditReply, AuditRequest, AuditedPartition};
+use convoy_proto::admin::{
+    AuditFigures, AuditReply, AuditRequest, AuditedPartition, StatusRequest,
+};
+use convoy_proto::tree;
 use serde_json::{Value, json};
 
 use super::Done;
+use super::status::damage_text;
 use crate::client::Client;
 use crate::format::{parse_duration, plain};
 use crate::missing;
@@ -22,7 +26,7 @@ Every partition is read on all its replicas as it is after the same log entry, w
 What must hold: accepted = delivered + bounced + deleted + queued; counters and rows agree;
 recipients wait in their queues exactly when they are open and not paused; all bodies are there;
 accounting rows made = acknowledged + waiting; replicas are equal. Exit code 1 when something
-does not add up.
+does not add up, or while a node has a damaged file that is not repaired.
 
 Possible duplicates are recipients that have ever had an attempt with an unknown result. They are
 counted from cluster level 2 on, and do not change the exit code.";
@@ -45,8 +49,15 @@ pub(super) async fn audit(mut client: Client, output: &Output, options: Audit) -
         point: None,
     };
     let reply = client.audit(request).await?.into_inner();
-    let answer = Answer::data(text(&reply), data(&reply));
-    match (findings(&reply), reply.missing.is_empty()) {
+    // After the audit, which may itself come upon damage.
+    let status = client.status(StatusRequest {}).await?.into_inner();
+    let unrepaired = status.damage.iter().filter(|file| file.repair != "repaired").count();
+    let mut answer = Answer::data(text(&reply) + &damage_text(&status.damage), data(&reply));
+    answer.data["damage"] = tree::damage(&status.damage);
+    match (findings(&reply), reply.missing.is_empty() && status.missing.is_empty()) {
+        (0, true) if unrepaired > 0 => {
+            Err(output.found(&answer, &format!("{unrepaired} damaged file(s) are not repaired.")))
+        }
         (0, true) => Ok(output.answer(&answer)?),
         (0, false) => Err(output.found(&answer, "Not all nodes were audited.")),
         (n, true) => Err(output.found(&answer, &format!("{n} finding(s): it does not add up."))),

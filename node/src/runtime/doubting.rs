@@ -32,8 +32,8 @@ pub(super) async fn keep_doubts(
     runtime: &Handle,
 ) -> Result<Doubting> {
     let path = spool.join("in-doubt");
-    let journal =
-        Journal::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
+    let journal = Journal::open_reporting(&path, queue.damage())
+        .with_context(|| format!("cannot open {}", path.display()))?;
     let journal = Arc::new(journal);
     let (open, mark) = (Arc::clone(&journal), Arc::clone(queue));
     let marking = runtime.spawn(async move {

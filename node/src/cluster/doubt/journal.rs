@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 
 use super::record;
 use crate::id::{GroupId, Locator};
+use crate::queue::damage::{DamageLog, FileKind};
 use crate::queue::door::{Doubts, Ticket};
 use crate::queue::model::FinalDot;
 
@@ -89,11 +90,26 @@ impl Journal {
     ///
     /// When the file cannot be read or made.
     pub fn open(path: &Path) -> io::Result<Self> {
+        Self::open_reporting(path, &DamageLog::default())
+    }
+
+    /// Like [`Self::open`], and reports damaged records to `damage`.
+    ///
+    /// # Errors
+    ///
+    /// When the file cannot be read or made.
+    pub fn open_reporting(path: &Path, damage: &DamageLog) -> io::Result<Self> {
         let mut bytes = Vec::new();
         match File::open(path) {
             Ok(mut file) => drop(file.read_to_end(&mut bytes)?),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
+        }
+        let damaged = record::count_damaged(&bytes);
+        if damaged > 0 {
+            let problem = format!("{damaged} unreadable record(s); `list --unknown` may miss some");
+            damage.found(FileKind::Accounting, path, &problem);
+            damage.lost(path);
         }
         let open = record::read_open(&bytes);
         let doubtful = open.keys().copied().collect();
@@ -207,6 +223,10 @@ impl Drop for State {
     fn drop(&mut self) {
         // What is missing is on record anyway.
         let _written = self.file.write_all(&self.unwritten);
+        if self.open.is_empty() {
+            // Damage to records that no longer matter would be reported as a loss.
+            let _emptied = self.file.set_len(0);
+        }
     }
 }
 

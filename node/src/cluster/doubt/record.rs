@@ -63,11 +63,16 @@ pub(super) fn end(out: &mut Vec<u8>, ticket: u64) {
     put(out, &Fields { kind: END, short: 0, ticket, number: 0, count: 0, longs: [0; 3] });
 }
 
-/// What is begun and not ended. Reads up to the first record that is damaged or cut off.
+/// How many whole records are damaged. A last one that is cut off was being written in a crash.
+pub(super) fn count_damaged(bytes: &[u8]) -> usize {
+    bytes.chunks_exact(RECORD).filter(|record| read(record).is_none()).count()
+}
+
+/// What is begun and not ended. Skips records that are damaged or cut off.
 pub(super) fn read_open(bytes: &[u8]) -> std::collections::BTreeMap<u64, FinalDot> {
     let mut open = std::collections::BTreeMap::<u64, FinalDot>::new();
     for record in bytes.chunks_exact(RECORD) {
-        let Some(fields) = read(record) else { break };
+        let Some(fields) = read(record) else { continue };
         match fields.kind {
             BEGIN => {
                 let [index, term, at] = fields.longs;
@@ -137,6 +142,6 @@ mod tests {
         }
         bytes[first + 9] ^= 1;
         let open: Vec<_> = read_open(&bytes).into_iter().collect();
-        assert_eq!(open, [(1, one)], "a damaged record ends the journal");
+        assert_eq!((open, count_damaged(&bytes)), (vec![], 1), "only the damaged one is lost");
     }
 }
