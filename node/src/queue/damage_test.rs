@@ -226,10 +226,10 @@ async fn any_one_damaged_table_is_named_and_salvage_loses_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_scrub_finds_a_table_that_is_deleted_while_the_node_runs() {
     let spool = Spool::filled(false).await;
-    let table = &spool.files("sst")[0];
     let damage = DamageLog::default();
     let queue = spool.open(&damage).await.unwrap();
     queue.scrub().await.unwrap();
+    let table = &spool.files("sst")[0];
     Fault::Deletion.inflict(table);
     assert!(queue.scrub().await.is_err());
     assert_eq!(&damage.records()[0].path, table);
