@@ -21,7 +21,7 @@ use super::machine::{Committed, Machine, MachineError, Table};
 use super::meta::MetaMachine;
 use super::open::LAYOUT;
 use super::packing;
-use super::repair::rebuild::{is_rebuilding, kept_copy, remedy, remove_dir};
+use super::repair::rebuild::{Remedy, is_rebuilding, kept_copy, remedy, remove_dir};
 use super::store::database::salvage::Wreck;
 use super::store::database::{Database, Family, Sizes, decode, lock};
 use super::store::entry::{LogEntry, LogId, Payload};
@@ -57,6 +57,8 @@ pub struct Salvaged {
     pub others: Vec<NodeId>,
     /// The directory of the node's store.
     store: PathBuf,
+    /// The damaged store is the one that a rebuild has set aside.
+    is_aside: bool,
     _lock: fs::File,
 }
 
@@ -88,10 +90,10 @@ pub fn salvage(
     let built = build(&source, &scratch, &dir, node, partitions);
     remove_dir(&scratch).map_err(StoreError::file(&scratch))?;
     let (mut report, others) = built?;
-    if let Some(super::repair::rebuild::Remedy::Replace(damage)) = remedy(&source) {
+    if let Some(Remedy::Replace(damage)) = remedy(&source) {
         report.unreadable.insert(0, damage);
     }
-    Ok(Some(Salvaged { dir, report, others, store: store.to_owned(), _lock: lock }))
+    Ok(Some(Salvaged { dir, report, others, store: store.to_owned(), is_aside, _lock: lock }))
 }
 
 fn is_sound(store: &Path) -> Result<bool, QueueError> {
@@ -111,13 +113,10 @@ impl Salvaged {
     /// When a directory cannot be renamed.
     pub fn install(self) -> Result<PathBuf, StoreError> {
         let kept = self.store.with_extension(format!("damaged-{}", Timestamp::now().0 / 1000));
-        let aside = kept_copy(&self.store);
-        let is_aside =
-            aside.exists() && !self.store.join("CURRENT").exists() || is_rebuilding(&self.store);
         let swap = || {
             renameat_with(CWD, &self.dir, CWD, &self.store, RenameFlags::EXCHANGE)?;
-            if is_aside && aside.exists() {
-                fs::rename(&aside, &kept)?;
+            if self.is_aside {
+                fs::rename(kept_copy(&self.store), &kept)?;
                 remove_dir(&self.dir)?;
             } else {
                 fs::rename(&self.dir, &kept)?;
