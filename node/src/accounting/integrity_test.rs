@@ -101,8 +101,14 @@ impl Replica {
         for entry in log {
             self.index += 1;
             let (group, payload) = (GroupId::ACCOUNTING, entry.encode_to_vec().into());
-            let entry =
-                Committed { group, index: self.index, term: 1, payload, bodies: Vec::new() };
+            let entry = Committed {
+                group,
+                index: self.index,
+                term: 1,
+                format: 1,
+                payload,
+                bodies: Vec::new(),
+            };
             self.machine.apply(&entry, &mut self.state).unwrap();
         }
         self.machine.settle().unwrap();

@@ -33,6 +33,7 @@ use crate::cluster::steward::Left;
 use crate::cluster::ticket_secrets;
 use crate::config::settings::AcctTarget;
 use crate::dns::precache;
+use crate::queue::door::Meta as _;
 use crate::tls::stamps::Stamps;
 
 /// How long clients and sessions may take to finish what they began.
