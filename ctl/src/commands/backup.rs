@@ -116,6 +116,10 @@ fn verdict(reply: &RestoreReply) -> Result<String, String> {
     };
     let made = time(reply.made_at);
     match (any(&reply.restored), any(&reply.not_restored)) {
+        (_, true) if !reply.replication_factor_refused.is_empty() => Err(format!(
+            "The restore is incomplete: {}. Repeat it when more nodes have joined.{configuration}",
+            reply.replication_factor_refused
+        )),
         (_, true) => Err(format!(
             "The restore is incomplete: the cluster has no room for some items, or they were \
              changed meanwhile.{configuration}"

@@ -3,18 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_proto::admin::{ConfigMember, ConfigOutcome, ConfigPushReply};
+use convoy_proto::admin::{
+    ConfigMember, ConfigOutcome, ConfigPushReply, SetReplicationFactorRequest,
+};
 use convoy_proto::backup as proto;
 use convoy_proto::backup::backups_server::{Backups, BackupsServer};
-use tonic::{Request, Status};
+use tonic::{Code, Request, Status};
 
 use super::reply::{Reply, not_recorded, refused, reply};
 use super::upkeep::is_valid;
-use super::{LOCAL_KEY, Ports, caller, push};
+use super::{LOCAL_KEY, Ports, caller, cluster, push};
 use crate::config::Bundle;
 use crate::queue::Queue;
 use crate::queue::backup::{self, Backup, Counts, MAX_FILE_BYTES, Plan, RESTORE_LEVEL, Versions};
-use crate::queue::cluster::{Changed, Configuration};
+use crate::queue::cluster::{Changed, Configuration, ReplicationFactor};
 use crate::queue::door::{Inspect as _, Meta as _};
 
 /// How long this node may take to catch up with the meta group.
@@ -87,6 +89,9 @@ impl Service {
             self.queue.change(change).await.map_err(not_recorded)?;
         }
         self.add_versions(&plan.versions, reply.configuration.as_mut()).await?;
+        if let Some(factor) = plan.replication_factor {
+            reply.replication_factor_refused = self.set_factor(factor).await?.unwrap_or_default();
+        }
         // The state machine drops what exceeds its limits, so the result is read back.
         let left = self.plan(&saved).await?.counts;
         let done = |(kind, planned): (_, usize)| {
@@ -149,6 +154,19 @@ impl Service {
             self.queue.change(change).await.map_err(not_recorded)?;
         }
         Ok(())
+    }
+
+    /// Sets the replication factor; returns the reason if this cluster cannot have it.
+    async fn set_factor(&self, factor: ReplicationFactor) -> Result<Option<String>, Status> {
+        let factor = u32::try_from(factor.voters()).unwrap_or(u32::MAX);
+        let request = SetReplicationFactorRequest { factor };
+        match cluster::set_replication_factor(&self.ports, request).await {
+            Ok(_) => Ok(None),
+            Err(status) if status.code() == Code::FailedPrecondition => {
+                Ok(Some(status.message().to_owned()))
+            }
+            Err(status) => Err(status),
+        }
     }
 
     async fn catch_up(&self, hint: &str) -> Result<(), Status> {

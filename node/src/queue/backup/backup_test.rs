@@ -25,7 +25,9 @@ struct Meta {
 impl Meta {
     fn new() -> Self {
         let (machine, view) = MetaMachine::new();
-        Self { machine, view, state: Memory::default(), index: 0 }
+        let mut meta = Self { machine, view, state: Memory::default(), index: 0 };
+        assert_eq!(meta.change(&Change::raise_level(RESTORE_LEVEL)), Answer::Done);
+        meta
     }
 
     fn propose(&mut self, mut draft: Draft) -> Answer {
@@ -72,6 +74,9 @@ impl Meta {
         let plan = self.plan(saved);
         plan.switches.iter().for_each(|switch| _ = self.propose(Draft::switch(switch)));
         plan.changes.iter().chain(&plan.versions.activation()).for_each(|c| _ = self.change(c));
+        if let Some(factor) = plan.replication_factor {
+            self.change(&Change::set_replication_factor(factor));
+        }
         let active = self.active();
         for change in plan.versions.history() {
             assert_eq!(self.change(&change), Answer::Done);
@@ -118,6 +123,7 @@ fn full() -> Backup {
         broken_tls: vec![host],
         tls_days: vec![proto::TlsDay { day: TODAY - 1, domain, ended_at: 5, ..Default::default() }],
         operators: vec![operator(1, 0), operator(2, 5)],
+        replication_factor: 5,
         ..Backup::default()
     }
 }
@@ -125,7 +131,7 @@ fn full() -> Backup {
 #[test]
 fn every_kind_comes_back_and_a_second_restore_changes_nothing() {
     let (saved, mut meta) = (full(), Meta::new());
-    assert_eq!(meta.restore(&saved), Plan::contents(&saved).values().sum());
+    assert_eq!(meta.restore(&saved), Plan::contents(&saved).values().sum::<usize>());
     let mut restored = meta.export();
     assert!(restored.restraints[0].index < restored.restraints[1].index);
     (restored.restraints[0].index, restored.restraints[1].index) = (1, 2);

@@ -9,7 +9,9 @@ use prost::Message;
 use super::Backup;
 use crate::config::Bundle;
 use crate::config::warm_up::DAYS_MAX;
-use crate::queue::cluster::{BrokenHost, Configuration, OperatorPass, read_word};
+use crate::queue::cluster::{
+    BrokenHost, Configuration, OperatorPass, ReplicationFactor, read_word,
+};
 use crate::queue::pattern::QueuePattern;
 
 /// The largest single item: a configuration of 2 MiB, with its names and its comment.
@@ -17,6 +19,10 @@ pub(super) const ITEM_BYTES: usize = (2 << 20) + (64 << 10);
 
 /// The first defect of a backup.
 pub(super) fn check(backup: &Backup) -> Result<(), String> {
+    let voters = backup.replication_factor;
+    if voters != 0 && ReplicationFactor::new(voters).is_none() {
+        return Err(format!("a replication factor of {voters} is not supported"));
+    }
     let is_pattern = |pattern: &str| QueuePattern::parse(pattern).is_ok();
     each("configuration", &backup.configurations, |row| {
         (1..u64::from(u32::MAX)).contains(&row.version)

@@ -12,7 +12,7 @@ use prost::Message;
 use super::{Backup, Versions};
 use crate::clock::Timestamp;
 use crate::queue::cluster::tls::day_of;
-use crate::queue::cluster::{Change, Serial};
+use crate::queue::cluster::{Change, ReplicationFactor, Serial};
 use crate::queue::meta::{is_kept_tls_day, is_kept_warm_up, merged_warm_up};
 use crate::queue::pattern::QueuePattern;
 use crate::queue::switch::{Switch, SwitchChange, Turn};
@@ -42,6 +42,8 @@ pub enum Kind {
     TlsReports,
     /// Credentials of operators, and their revocations.
     Operators,
+    /// The replication factor, if it was ever set.
+    ReplicationFactor,
 }
 
 impl Kind {
@@ -58,6 +60,7 @@ impl Kind {
             Self::BrokenTls => ("brokenTls", "hosts with broken TLS"),
             Self::TlsReports => ("tlsReports", "TLS reports"),
             Self::Operators => ("operators", "operator credentials"),
+            Self::ReplicationFactor => ("replicationFactor", "replication factor"),
         }
     }
 }
@@ -70,10 +73,12 @@ pub type Counts = BTreeMap<Kind, usize>;
 pub struct Plan {
     /// Pauses.
     pub switches: Vec<SwitchChange>,
-    /// Everything else but the configuration, in the order in which it is to be proposed.
+    /// The changes for all kinds without a field of their own, in the order in which it is to be proposed.
     pub changes: Vec<Change>,
     /// The configuration and its history.
     pub versions: Versions,
+    /// The replication factor, if it differs.
+    pub replication_factor: Option<ReplicationFactor>,
     /// The items that differ.
     pub counts: Counts,
     /// Operators with valid credentials of another cluster, as `NAME (ROLE)`.
@@ -94,6 +99,7 @@ impl Plan {
             (Kind::BrokenTls, backup.broken_tls.len()),
             (Kind::TlsReports, backup.tls_days.len()),
             (Kind::Operators, backup.operators.len()),
+            (Kind::ReplicationFactor, usize::from(backup.replication_factor != 0)),
         ])
     }
 
@@ -116,6 +122,10 @@ impl Plan {
         plan.broken_tls(saved, current, now);
         plan.tls_days(saved, current, day_of(now));
         plan.operators(saved, current, now);
+        let in_effect = ReplicationFactor::new(current.replication_factor).unwrap_or_default();
+        plan.replication_factor =
+            ReplicationFactor::new(saved.replication_factor).filter(|saved| *saved != in_effect);
+        plan.counts.insert(Kind::ReplicationFactor, plan.replication_factor.iter().count());
         plan
     }
 

@@ -7,6 +7,7 @@ use convoy_proto::backup::Backup;
 use convoy_proto::storage as proto;
 
 use super::{SWITCHES, decode, rows};
+use crate::queue::cluster::BadRow;
 use crate::queue::machine::{MachineError, Row};
 
 /// The backup of a state, given all of its rows in the order of their keys.
@@ -21,6 +22,10 @@ pub(crate) fn export(state: Vec<Row>) -> Result<Backup, MachineError> {
                 backup.paused_jobs = switches.paused_jobs;
             }
             rows::IDENTITY => backup.cluster_id = decode::<proto::ClusterIdentity>(value)?.id,
+            rows::REPLICATION_FACTOR => {
+                let voters = value.try_into().map_err(|_| BadRow("the replication factor"))?;
+                backup.replication_factor = u64::from_be_bytes(voters);
+            }
             key if key.starts_with(rows::VERSIONS) => backup.configurations.push(decode(value)?),
             key if key.starts_with(rows::WORDS) => backup.restraints.push(decode(value)?),
             key if key.starts_with(rows::WARM_UPS) => backup.warm_ups.push(decode(value)?),
