@@ -22,7 +22,7 @@ use crate::clock::monotonic;
 use crate::id::NodeId;
 use crate::message::{Record, RecordType};
 use crate::queue::cluster::Placement;
-use crate::queue::door::{Meta as _, Work as _};
+use crate::queue::door::Work as _;
 use crate::queue::fixture::options;
 use crate::queue::model::Moved;
 use crate::queue::raft::Peers;
