@@ -34,7 +34,8 @@ impl Meta {
         self.index += 1;
         let payload = entry(RESTORE_LEVEL, NOW, std::iter::once(&mut draft)).payload;
         let (group, index) = (GroupId::META, self.index);
-        let committed = Committed { group, index, term: 1, format: 1, payload, bodies: Vec::new() };
+        let committed =
+            Committed { group, index, term: 1, format: RESTORE_LEVEL, payload, bodies: Vec::new() };
         let answers = self.machine.apply(&committed, &mut self.state).unwrap();
         self.machine.written().unwrap();
         answers[0]
