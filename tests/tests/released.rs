@@ -99,7 +99,8 @@ fn shared_config(port: u16) -> String {
 
 /// Waits until exactly these recipients have a row of this type, and fails on a repeated `d` row.
 async fn wait_for_rows(node: &Node, kind: &str, expected: &BTreeSet<String>) -> Result<()> {
-    let found = eventually(&format!("{} rows of type {kind}", expected.len()), async || {
+    let what = format!("{} rows of type {kind}", expected.len());
+    let found = eventually(&what, async || {
         let rows = rows::read(&node.directory, "acct").ok()?.into_iter();
         let rows = rows.filter(|row| row["type"] == kind).map(|row| row["rcpt"].clone());
         Some(rows.collect::<Vec<_>>()).filter(|rows| expected.iter().all(|to| rows.contains(to)))

@@ -116,12 +116,12 @@ impl File {
     }
 
     fn choose(self, node: &Path, seed: u64) -> Result<PathBuf> {
-        let files = self.list(node)?.into_iter();
+        let mut files = self.list(node)?.into_iter();
         let modified = |path: &PathBuf| fs::metadata(path).and_then(|file| file.modified()).ok();
         let chosen = match self {
             Self::Table => files.cycle().nth((seed % 64) as usize),
             Self::Manifest | Self::Accounting | Self::Ledger => files.max_by_key(modified),
-            _ => files.take(1).last(),
+            _ => files.next(),
         };
         chosen.with_context(|| format!("{} does not exist in {}", self.about(), node.display()))
     }
