@@ -63,6 +63,7 @@ fn links_between_documents_lead_somewhere() {
         "docs/rewriting.md",
         "docs/rollup.md",
         "docs/shared-tls.md",
+        "docs/testing.md",
         "docs/tls-decisions.md",
         "docs/tls.md",
         "docs/transmissions.md",
