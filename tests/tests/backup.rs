@@ -125,9 +125,8 @@ async fn a_bad_file_or_a_configuration_with_errors_changes_nothing() -> Result<(
     let (first, second) = (TempDir::new()?, TempDir::new()?);
     let at = |name: &str| first.path().join(name).display().to_string();
     let old = Node::start(first.path(), "smtp-listener 127.0.0.1:0\n").await?;
-    std::fs::write(at("replies"), "random_bounce:550 5.1.1 gone\n")?;
-    let port = convoy_tests::programs::free_port()?;
-    let more = format!("dummy-smtp-port {port}\ndummy-smtp-blacklist {}\n", at("replies"));
+    std::fs::write(at("template"), "Your message was not delivered.\n")?;
+    let more = format!("dsn-failed-body-template-from {}\n", at("template"));
     old.mtactl(&["config", "push", &configuration(first.path(), &more)?]).await?;
     old.mtactl(&["pause", "job", "spring"]).await?;
     old.mtactl(&["backup", &at("good")]).await?;
@@ -140,7 +139,7 @@ async fn a_bad_file_or_a_configuration_with_errors_changes_nothing() -> Result<(
     flipped[good.len() / 2] ^= 1;
     std::fs::write(at("flipped"), flipped)?;
     std::fs::write(at("short"), &good[..good.len() - 9])?;
-    std::fs::remove_file(at("replies"))?;
+    std::fs::remove_file(at("template"))?;
     let new = Node::start(second.path(), "smtp-listener 127.0.0.1:0\n").await?;
     for (name, expected) in [
         ("flipped", "damaged"),

@@ -220,8 +220,8 @@ mod tests {
     fn the_default_limits_need_more_than_1024_files() {
         let budget = Budget::new(1024, 24);
         assert!(!budget.covers(&DEFAULTS));
-        assert_eq!(budget.sufficient_limit(&DEFAULTS), Some(4096));
-        assert!(Budget::new(4096, 24).covers(&DEFAULTS));
+        assert_eq!(budget.sufficient_limit(&DEFAULTS), Some(2048));
+        assert!(Budget::new(2048, 24).covers(&DEFAULTS));
         assert_eq!(budget.sufficient_limit(&[(Consumer::Inbound, u32::MAX)]), None);
     }
 }

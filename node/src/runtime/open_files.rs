@@ -74,8 +74,8 @@ mod tests {
     fn the_warning_names_the_directives_and_a_limit_that_is_enough() {
         let text = warning(1024, "").unwrap();
         assert!(text.starts_with("total-max-smtp-in 100 and total-max-smtp-out 1200"), "{text}");
-        assert!(text.contains("1024 open files") && text.contains("limit to 4096"), "{text}");
-        assert_eq!(warning(4096, ""), None);
+        assert!(text.contains("1024 open files") && text.contains("limit to 2048"), "{text}");
+        assert_eq!(warning(2048, ""), None);
         assert!(warning(64, "").unwrap().contains("too few to protect the store"));
     }
 
