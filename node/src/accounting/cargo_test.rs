@@ -365,6 +365,7 @@ fn runs_that_do_not_fit_are_refused() {
 fn store(directory: &Path) -> (TestStore, Foundation) {
     let foundation = Foundation::new(directory.into(), directory.join("state"));
     let machine = Box::new(foundation.machine());
+    std::fs::create_dir_all(directory.join("store")).unwrap();
     (TestStore::open(&directory.join("store"), machine, 1 << 20), foundation)
 }
 

@@ -53,17 +53,17 @@ impl LedgerSlots {
             return;
         }
         for path in [0, 1].map(|slot| self.directory.join(slot_name(slot))) {
+            if disk.read(&path).is_ok_and(|bytes| bytes.as_ref() == Some(&self.bytes)) {
+                // A later write may have done what a failed repair could not.
+                damage.repaired(&path);
+                continue;
+            }
             match read_slot(disk, &path) {
                 Ok(Ok((sequence, _))) if sequence < self.sequence => {}
                 // The second slot need not exist before the second write.
                 Ok(Err(_)) if self.sequence == 1 => {}
                 Ok(Err(problem)) => damage.found(FileKind::Accounting, &path, problem),
-                Ok(Ok(_)) => {
-                    // A later write has done what a failed repair could not.
-                    damage.repaired(&path);
-                    continue;
-                }
-                Err(_) => continue,
+                Ok(Ok(_)) | Err(_) => continue,
             }
             match write_slot(disk, &path, &self.bytes) {
                 Ok(()) => damage.repaired(&path),
