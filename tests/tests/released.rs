@@ -146,11 +146,13 @@ async fn write_the_released_spool() -> Result<()> {
     ask(&["resume", "queue", "held.example/*"]).await?;
     wait_for_rows(&node, "d", &recipients(&[Fate::Delivered])).await?;
     wait_for_rows(&node, "t", &recipients(&[Fate::Deferred])).await?;
-    // Later attempts would go to a port that the test of the fixture does not own.
-    ask(&["pause", "queue", "deferred.example/*"]).await?;
+    // These queues would connect to a port that the test of the fixture does not own.
+    for queue in ["deferred.example/*", "job.example/*"] {
+        ask(&["pause", "queue", queue]).await?;
+    }
     node.stop().await?;
 
-    let pack = "(cd \"$1\" && XZ_OPT=-9e tar --create --xz --file - --owner 0 --group 0 \
+    let pack = "(cd \"$1\" && XZ_OPT=-2 tar --create --xz --file - --owner 0 --group 0 \
                 --sort name --exclude 'LOG*' spool acct*.csv) > \"$2\"";
     run("sh", &["-c", pack, "sh", &directory.display().to_string(), FIXTURE]).await.map(drop)
 }
@@ -175,6 +177,7 @@ async fn a_released_spool_opens_whole_and_all_of_it_is_delivered() -> Result<()>
     write_own_config(directory)?;
     let node = Node::restart(directory).await?;
     redirect(&node, &sink).await?;
+    node.mtactl(&["resume", "queue", "job.example/*"]).await?;
 
     // Each step delivers its own messages and no others, so every pause and hold has survived.
     let mut done = vec![Fate::Delivered];
