@@ -32,29 +32,30 @@ async fn submit_long(server: std::net::SocketAddr, recipients: usize) -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_result_larger_than_peers_accept_is_recorded_and_the_message_is_sent_once() -> Result<()>
-{
+async fn a_result_larger_than_an_entry_is_recorded_and_the_message_is_sent_once() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let shared =
         config(&sink, "records d\nrecord-fields d rcpt, header_To") + "queue-partitions 1\n";
     let cluster = Cluster::found(Plan::new(3, directory.path(), shared)).await?;
-    let reply = submit_long(cluster.member(0).smtp, 700).await?;
+    let reply = submit_long(cluster.member(0).smtp, 1000).await?;
+    ensure!(reply.starts_with("552") && reply.contains("logged headers"), "{reply}");
+    let reply = submit_long(cluster.member(0).smtp, 200).await?;
     ensure!(reply.starts_with("250"), "{reply}");
     eventually("all rows in the accounting group", async || {
         let total = cluster.json(0, &["audit"]).await.ok()?["total"].clone();
-        (total["delivered"] == 700 && total["rowsAcknowledged"] == 700).then_some(())
+        (total["delivered"] == 200 && total["rowsAcknowledged"] == 200).then_some(())
     })
     .await?;
     ensure!(sink.messages().len() == 1, "{} copies", sink.messages().len());
     let collector = cluster.member(cluster.leader("accounting").await?);
     let rows = rows::read(&collector.directory, "acct")?;
-    ensure!(rows.len() == 700 && rows.iter().all(|row| row["header_To"].len() == 99_999));
+    ensure!(rows.len() == 200 && rows.iter().all(|row| row["header_To"].len() == 99_999));
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_largest_submission_is_replicated_and_a_larger_one_is_rejected() -> Result<()> {
+async fn a_large_submission_is_replicated_and_one_beyond_an_entry_is_rejected() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let shared =
@@ -62,14 +63,11 @@ async fn the_largest_submission_is_replicated_and_a_larger_one_is_rejected() -> 
     let cluster = Cluster::found(Plan::new(3, directory.path(), shared)).await?;
     // A follower, so that the command is forwarded.
     let follower = cluster.member((cluster.leader("p0").await? + 1) % 3).smtp;
-    // With 335 recipients the headers alone still fit, and only the queue can tell.
-    for recipients in [1000, 335] {
-        let reply = submit_long(follower, recipients).await?;
-        ensure!(reply.starts_with("552") && reply.contains("logged headers"), "{reply}");
-    }
-    let reply = submit_long(follower, 330).await?;
+    let reply = submit_long(follower, 170).await?;
+    ensure!(reply.starts_with("552") && reply.contains("logged headers"), "{reply}");
+    let reply = submit_long(follower, 40).await?;
     ensure!(reply.starts_with("250"), "{reply}");
-    ensure!(sink.wait_for(1).await[0].recipients.len() == 330);
+    ensure!(sink.wait_for(1).await[0].recipients.len() == 40);
     Ok(())
 }
 

@@ -145,7 +145,7 @@ fn refusal(batch: &wire::Batch) -> Option<&'static str> {
         return Some("a batch has 1 to 4096 rows");
     }
     if batch.encoded_len() > BATCH_BYTES_MAX {
-        return Some("a batch has at most 16 MiB");
+        return Some("a batch has at most 8 MiB");
     }
     if !wire::partition(batch.partition).is_partition() {
         return Some("not a partition of the queue");

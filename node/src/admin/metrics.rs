@@ -530,6 +530,6 @@ mod tests {
             assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
         }
         let samples = text.lines().filter(|line| !line.starts_with('#')).count();
-        assert_eq!(samples, 79, "{text}");
+        assert_eq!(samples, 81, "{text}");
     }
 }

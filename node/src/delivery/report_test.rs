@@ -294,6 +294,7 @@ fn long_rows_are_split_by_bytes_and_each_part_has_the_dsn_of_its_recipients() {
     let rows = "<acct-file a.csv>\n records d, b\n record-fields d *, header_To\n\
         record-fields b *, header_To\n</acct-file>";
     case.config = Config::from_text(rows).unwrap();
+    case.stored.envelope.origin = Origin::Pickup { host: "h".to_owned() };
     let body = Bytes::from(format!("To: {}\r\n\r\nbody\r\n", "x".repeat(100_000)));
     let tried = case.stored.waiting.iter().map(|waiting| {
         let class = if waiting.recipient % 2 == 0 { Class::Delivered } else { Class::Bounced };
@@ -302,7 +303,7 @@ fn long_rows_are_split_by_bytes_and_each_part_has_the_dsn_of_its_recipients() {
     let results = reports(&case.attempt(&body), tried.collect(), 0.0);
     assert!(results.is_large() && results.remaining().all(|result| result.record.is_none()));
     let parts: Vec<Report> = results.collect();
-    assert_eq!(parts.iter().map(|part| part.results.len()).collect::<Vec<_>>(), [41, 9, 41, 9]);
+    assert_eq!(parts.iter().map(|part| part.results.len()).collect::<Vec<_>>(), [10; 10]);
     assert_eq!(parts.iter().filter(|part| part.copy.is_some()).count(), 1);
     for part in &parts {
         let dsn = part.notice.as_ref().map(|dsn| String::from_utf8_lossy(&dsn.body));

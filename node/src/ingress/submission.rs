@@ -3,6 +3,7 @@
 
 mod asked;
 mod copies;
+mod logged;
 
 use std::net::IpAddr;
 
@@ -13,7 +14,6 @@ use super::aside;
 use super::checks::Findings;
 use super::forwarding::forward;
 use super::reports::{Reports, Way};
-use super::shared::refusal;
 use super::vmta::{self, Choice, Rounds};
 use crate::clock::Timestamp;
 use crate::config::aside::Aside;
@@ -27,8 +27,7 @@ use crate::message::{
     Envelope, Notify, Origin, Recipient, Record, RecordType, RequireTls, Ret, Schedule, TlsInfo,
     auth_results, from_field,
 };
-use crate::queue::codec::entry_size::MAX_ENTRY_BYTES;
-use crate::queue::model::{Submission, SubmitError};
+use crate::queue::model::Submission;
 use crate::smtp::address::{Address, ReversePath};
 use crate::smtp::command::RcptTo;
 use crate::smtp::reply::Reply;
@@ -112,6 +111,7 @@ impl Reception<'_> {
         let reports = Reports::new(self.config, copies::named(&incoming), text);
 
         let mut envelope = self.envelope(&incoming, wishes, &reports);
+        logged::check(self.config, &shown, &section, envelope.recipients.len())?;
         envelope.require_tls = require_tls(incoming.mail.require_tls, &headers);
         envelope.dkim = dkim_wishes(settings, &headers).map(Box::new);
         envelope.dated_when_sent = settings.dates_when_sent && adds_date(settings, &headers);
@@ -124,7 +124,6 @@ impl Reception<'_> {
             prefixed(incoming.body, body_offset, &section)
         };
         envelope.size_bytes = body.len() as u64;
-        check_logged(&shown, envelope.recipients.len())?;
         let mut records = self.records(&envelope, &shown);
         records.extend(reported);
         // The rows of the reception have the queues that they would have been in.
@@ -399,15 +398,6 @@ impl Reception<'_> {
 fn header(text: &[u8]) -> Result<Headers<'_>, Reply> {
     let too_big = || Reply::new(552, 3, 4, "message header too big");
     Headers::within(text, MAX_HEADER_BYTES).ok_or_else(too_big)
-}
-
-/// Refuses a message before its `r` rows are built if their headers alone exceed an entry.
-fn check_logged(headers: &[(String, String)], recipients: usize) -> Result<(), Reply> {
-    let bytes: usize = headers.iter().map(|(_, value)| value.len()).sum();
-    if bytes.saturating_mul(recipients) > MAX_ENTRY_BYTES {
-        return Err(refusal(&SubmitError::TooLarge));
-    }
-    Ok(())
 }
 
 fn tls_info(tls: &Tls) -> TlsInfo {

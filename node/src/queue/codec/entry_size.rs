@@ -9,11 +9,12 @@ use crate::queue::codec;
 use crate::queue::model::{RecipientResult, Report};
 use crate::queue::raft::MESSAGE_BYTES;
 
-/// Largest entry that is ever appended. The other half of a message between nodes is room for the
+/// Largest entry that is ever appended. A message between nodes has room for it and for the
 /// earlier entries of a replication batch.
-pub const MAX_ENTRY_BYTES: usize = MESSAGE_BYTES / 2;
-/// Commands that can be split are split at this size.
-pub(crate) const SPLIT_BYTES: usize = 4 << 20;
+pub const MAX_ENTRY_BYTES: usize = MESSAGE_BYTES / 4;
+/// Commands that can be split are split at this size: longer entries hold up heartbeats on a busy
+/// node.
+pub(crate) const SPLIT_BYTES: usize = 1 << 20;
 /// A read of the outbox ends with the row that reaches this size.
 pub(crate) const OUTBOX_PAGE_BYTES: usize = 256 << 10;
 /// Upper bound for the tags, lengths and numbers around one item of a command.
@@ -87,7 +88,7 @@ mod tests {
         };
         let at = Locator { group: GroupId::partition(0), index: u64::MAX, slot: 63 };
         let parts = split_report(Report::of(at, (0..10_000).map(long).collect()));
-        assert_eq!(parts.len(), 3);
+        assert_eq!(parts.len(), 11);
         assert!(parts.iter().all(|part| Draft::report(part, None).size_bytes <= SPLIT_BYTES));
         let numbers = parts.iter().flat_map(|part| &part.results).map(|result| result.recipient);
         assert!(numbers.eq(0..10_000));

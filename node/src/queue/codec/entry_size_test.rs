@@ -13,7 +13,8 @@ use crate::queue::model::{Operation, OutboxPosition, SubmitError, Target};
 use crate::queue::{Queue, codec, fixture};
 
 const GROUP: GroupId = GroupId::partition(0);
-const MIB: usize = 1 << 20;
+/// Three such rows fit into an entry, and one fills a page of the outbox.
+const LONG: usize = 300 << 10;
 
 async fn open(dir: &TempDir, recipients: usize) -> (Arc<Queue>, Locator) {
     let queue = Queue::open(fixture::options(dir.path(), 1)).await.unwrap();
@@ -63,8 +64,8 @@ async fn what_is_too_large_is_refused_and_never_appended() {
 async fn long_rows_are_written_in_several_entries_and_read_in_short_pages() {
     let dir = TempDir::new().unwrap();
     let (queue, locator) = open(&dir, 6).await;
-    queue.record(GROUP, vec![row(MIB); 6]).await.unwrap();
-    let target = |recipient| Target { locator, recipient, record: Some(row(MIB)) };
+    queue.record(GROUP, vec![row(LONG); 6]).await.unwrap();
+    let target = |recipient| Target { locator, recipient, record: Some(row(LONG)) };
     let delete = Operation::Delete { targets: (0..6).map(target).collect() };
     assert_eq!(queue.operate(delete).await, Ok(6));
 
