@@ -108,7 +108,10 @@ async fn deliver(stage: &mut Stage, earlier_rows: &[Row], is_lossy: bool) -> Res
     let cluster = &stage.trial.cluster;
     let is_empty = async || (cluster.queued().await.ok()? == 0).then_some(());
     eventually("an empty queue", is_empty).await.with_context(|| format!("resume: {resumed:?}"))?;
-    cluster.wait_audited().await?;
+    if let Err(error) = cluster.ask(&["audit"]).await {
+        // With this message everything adds up, but a file has no good copy.
+        ensure!(error.to_string().contains("damaged file(s) are not repaired"), error);
+    }
     if !is_lossy {
         stage.trial.settle(&stage.sent, ROWS_TIME).await;
         return stage.trial.history(stage.sent.clone()).await;

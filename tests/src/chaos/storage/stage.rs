@@ -178,11 +178,11 @@ impl Stage {
         ensure!(first.is_some(), "the repaired node delivered nothing");
         let more = cluster.damage_reports(repaired).split_off(known);
         ensure!(more.is_empty(), "the repaired node found more damage: {more:?}");
-        cluster.wait_audited().await?;
 
-        // The accounting files of all three nodes are compared.
+        // The audit and the comparison of the accounting files need all three nodes.
         self.trial.cluster.restart(other).await?;
         self.trial.cluster.wait_redundant().await?;
+        self.trial.cluster.wait_audited().await?;
         let judgement = judge(&self.trial.history(self.sent.clone()).await?, Tolerance::default());
         let bounced = judgement.figures.bounced;
         ensure!(bounced == 0, "{bounced} recipients bounced although good replicas exist");
