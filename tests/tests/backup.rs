@@ -15,7 +15,8 @@ const MAIN: &str = "include conf.d/*.conf\n<smtp-user a>\n password s3cret\n</sm
                     <address-list known>\n address-file lists/known\n</address-list>\n";
 const MTAS: &str = "<source 0/0>\n always-allow-relaying yes\n default-virtual-mta warm\n</source>\n\
                     <virtual-mta warm>\n smtp-source-host 127.0.0.7 warm.example\n\
-                    cold-virtual-mta cold\n<domain *>\n max-cold-virtual-mta-msg 3/d,9/d\n</domain>\n\
+                    cold-virtual-mta cold\n\
+                    <domain *>\n max-cold-virtual-mta-msg 3/d,9/d\n</domain>\n\
                     </virtual-mta>\n<virtual-mta cold>\n</virtual-mta>\n";
 
 /// Writes a configuration of several files; gives the path of the main one.

@@ -123,7 +123,8 @@ impl Spool {
     async fn deliver(&self, queue: &Queue) -> (usize, usize) {
         let (mut intact, mut lost) = (0, 0);
         for (at, id) in &self.queued {
-            match (queue.body(*at).await, queue.body_fault(*at)) {
+            let body = queue.whole(*at, u64::MAX).await.and_then(|whole| whole.body);
+            match (body, queue.body_fault(*at)) {
                 (Some(body), _) => {
                     assert_eq!(body, text(*id));
                     intact += 1;

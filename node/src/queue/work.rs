@@ -137,7 +137,15 @@ impl Work for Queue {
             }
             None => {}
         }
-        Box::pin(self.read(locator.group, move |state| state.whole(locator, max_bytes)))
+        Box::pin(async move {
+            let read = self.read(locator.group, move |state| state.whole(locator, max_bytes));
+            let mut whole = read.await?;
+            if whole.body.is_none() && whole.stored.envelope.size_bytes <= max_bytes {
+                // The body is damaged: this waits for its repair, and records the fault.
+                whole.body = self.read_body(locator).await;
+            }
+            Some(whole)
+        })
     }
 
     fn may_send(&self, group: GroupId, term: u64) -> bool {

@@ -155,7 +155,8 @@ fn serve(opening: Opening, join: Option<JoinWith>, log: &Arc<Log>) -> Result<End
             opened = starting => opened,
             ended = signals.ended() => {
                 tracing::info!("mtad stopped before it had started");
-                return Ok(if ended == Ended::Failed && is_repairable()? { Ended::Repairing } else { ended });
+                let restarts = ended == Ended::Failed && is_repairable()?;
+                return Ok(if restarts { Ended::Repairing } else { ended });
             }
         };
         let opened = match opened {

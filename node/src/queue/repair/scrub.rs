@@ -35,6 +35,9 @@ const MAX_BACKLOG: usize = 8192;
 /// The interval between syncs of the watermark, and between checks whether the repair has caught up.
 const TICK: Duration = Duration::from_secs(1);
 
+/// The bytes that a step has read, and the position to continue at.
+type Step<P> = Result<(usize, Option<P>), MachineError>;
+
 /// Scrubs as long as the queue exists.
 pub(in crate::queue) fn spawn(queue: &Arc<Queue>) -> JoinHandle<()> {
     tokio::spawn(run(Arc::downgrade(queue), Arc::clone(&queue.suspects)))
@@ -132,7 +135,7 @@ impl Queue {
     async fn in_steps<P: Send + 'static>(
         &self,
         start: P,
-        step: impl Fn(&Database, P) -> Result<(usize, Option<P>), MachineError> + Copy + Send + 'static,
+        step: impl Fn(&Database, P) -> Step<P> + Copy + Send + 'static,
     ) -> Result<(), MachineError> {
         let mut next = Some(start);
         while let Some(position) = next {
