@@ -16,6 +16,7 @@ use super::upkeep::is_valid;
 use super::versions;
 use crate::clock::{Timestamp, monotonic};
 use crate::config::Bundle;
+use crate::config::diagnostic::has_masked_secret;
 use crate::id::NodeId;
 use crate::queue::cluster::{Change, Changed, Cluster, Configuration, Standing};
 use crate::queue::door::ReportError;
@@ -54,6 +55,13 @@ pub(super) async fn push(
             "nothing was changed: the configuration is empty, and with it nobody could send mail. \
              If it comes from standard input, see that it arrives (kubectl exec needs -i)",
         ));
+    }
+    let is_masked = |(_, text): &&(String, String)| text.lines().any(has_masked_secret);
+    if let Some((name, _)) = bundle.files().iter().find(is_masked) {
+        return Err(Status::invalid_argument(format!(
+            "nothing was changed: {name} has ******** in the place of a secret. \
+             `mtactl config show --secrets` prints a configuration that can be pushed"
+        )));
     }
     let missing = missing(&bundle, asked).await?;
     if !missing.is_empty() {

@@ -170,6 +170,13 @@ fn shown_line(line: &str) -> String {
 /// What stands in place of a secret in a text that is shown as a whole.
 const HIDDEN: &str = "********";
 
+/// True if the line has the mask of [`without_secrets`] in the place of a secret.
+#[must_use]
+pub fn has_masked_secret(line: &str) -> bool {
+    let directive = line.split('#').next().unwrap_or_default();
+    directive.contains(HIDDEN) && without_secrets(&directive.replace(HIDDEN, "x")).contains(HIDDEN)
+}
+
 /// The line without its secrets, to be shown as a line of a whole file. Stricter than for a
 /// message: a directive further behind and one in a comment are seen, and lengths are not told.
 #[must_use]
@@ -365,5 +372,13 @@ mod tests {
         let list = all.into_sorted();
         assert_eq!(list.len(), MAX_LISTED + 1);
         assert!(list[MAX_LISTED].message.starts_with("7 more"));
+    }
+
+    #[test]
+    fn a_mask_counts_only_in_the_place_of_a_secret() {
+        assert!(has_masked_secret(&without_secrets("  password hunter2")));
+        assert!(!has_masked_secret("  password hunter2"));
+        assert!(!has_masked_secret("# password ********"));
+        assert!(!has_masked_secret("  reply /********/ mode=backoff"));
     }
 }
