@@ -12,6 +12,7 @@ use super::damage::{DamageLog, FileKind, Repair};
 use super::door::{Inbox as _, Work};
 use super::fixture::{self, Class, options};
 use super::model::BodyFault;
+use super::repair::scrub::Checksums;
 use super::salvage::{SalvageReport, salvage};
 use super::store::FatalHook;
 use super::store::integrity::{manifest, numbered};
@@ -225,16 +226,21 @@ async fn any_one_damaged_table_is_named_and_salvage_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_scrub_finds_a_table_that_is_deleted_while_the_node_runs() {
-    let spool = Spool::filled(false).await;
-    let damage = DamageLog::default();
-    let queue = spool.open(&damage).await.unwrap();
-    queue.scrub().await.unwrap();
-    let table = &spool.files("sst")[0];
-    Fault::Deletion.inflict(table);
-    assert!(queue.scrub().await.is_err());
-    assert_eq!(&damage.records()[0].path, table);
-    queue.shutdown().await;
+async fn the_scrub_finds_a_table_that_is_damaged_while_the_node_runs() {
+    for fault in Fault::ALL {
+        let spool = Spool::filled(false).await;
+        let (damage, mut checksums) = (DamageLog::default(), Checksums::new());
+        let queue = spool.open(&damage).await.unwrap();
+        queue.scrub(&mut checksums).await.unwrap();
+        // The second pass sees the files that compactions have made since the start.
+        queue.scrub(&mut checksums).await.unwrap();
+        let table = spool.files("sst").into_iter().rfind(|path| checksums.contains_key(path));
+        let table = table.unwrap();
+        fault.inflict(&table);
+        assert!(queue.scrub(&mut checksums).await.is_err(), "{fault:?}");
+        assert_eq!(damage.records()[0].path, table, "{fault:?}");
+        queue.shutdown().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -260,7 +266,7 @@ async fn a_blob_file_with_a_damaged_header_loses_nothing() {
     OpenOptions::new().write(true).open(blob).unwrap().write_all_at(&[0; 8], 0).unwrap();
     let damage = DamageLog::default();
     let queue = spool.open(&damage).await.unwrap();
-    queue.scrub().await.unwrap();
+    queue.scrub(&mut Checksums::new()).await.unwrap();
     assert_eq!(spool.deliver(&queue).await, (200, 0));
     assert_eq!(damage.records()[0].repair, Repair::Done);
     queue.shutdown().await;

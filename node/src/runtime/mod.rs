@@ -88,6 +88,8 @@ pub use joining::JoinWith;
 pub use salvage::salvage;
 pub use survive::survive;
 
+const RESTARTS: &str = "mtad restarts to repair its store; no action is needed";
+
 /// Runs a node with the configuration in `path` until it is told to stop, after it has joined a
 /// cluster if it is told to. False when the
 /// configuration is refused or the node could not go on; what there is to say has been printed.
@@ -169,6 +171,12 @@ fn serve(opening: Opening, join: Option<JoinWith>, log: &Arc<Log>) -> Result<End
         let ended = signals.wait(&node).await;
         let repairs = if ended == Ended::Failed { is_repairable() } else { Ok(false) };
         let restarts = matches!(repairs, Ok(true));
+        // The log ends with the node.
+        match &repairs {
+            Ok(true) => tracing::warn!("{RESTARTS}"),
+            Ok(false) => {}
+            Err(error) => tracing::error!("{error}"),
+        }
         node.stop(if restarts { Ended::Repairing } else { ended }).await;
         // A signal that came meanwhile would be lost in the restart.
         let is_asked = signals.ended().now_or_never() == Some(Ended::Asked);
@@ -176,7 +184,7 @@ fn serve(opening: Opening, join: Option<JoinWith>, log: &Arc<Log>) -> Result<End
     });
     threads.stop();
     if matches!(ended, Ok(Ended::Repairing)) {
-        tracing::warn!("mtad restarts to repair its store");
+        tracing::warn!("{RESTARTS}");
     }
     ended
 }

@@ -1,6 +1,8 @@
 //! The scrub: reads every table, log and body with its checksum, so that damage is found while the
 //! other replicas are still intact.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -35,6 +37,9 @@ const MAX_BACKLOG: usize = 8192;
 /// The interval between syncs of the watermark, and between checks whether the repair has caught up.
 const TICK: Duration = Duration::from_secs(1);
 
+/// The checksums of the table files at the last pass.
+pub(in crate::queue) type Checksums = BTreeMap<PathBuf, u32>;
+
 /// The bytes that a step has read, and the position to continue at.
 type Step<P> = Result<(usize, Option<P>), MachineError>;
 
@@ -63,13 +68,13 @@ pub(in crate::queue) fn spawn_checkpoints(reader: Reader) -> JoinHandle<()> {
 }
 
 async fn run(queue: Weak<Queue>, suspects: Arc<Suspects>) {
-    let mut pause = FIRST_AFTER;
+    let (mut pause, mut checksums) = (FIRST_AFTER, Checksums::new());
     loop {
         // A damaged blob file ends the pause: it may hold more damaged bodies.
         let _ = timeout(pause, suspects.file_added.notified()).await;
         let Some(queue) = queue.upgrade() else { return };
         let began = monotonic();
-        if let Err(error) = queue.scrub().await {
+        if let Err(error) = queue.scrub(&mut checksums).await {
             queue.maintenance_failed("scrub the store", &error);
         }
         pause = (began.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
@@ -87,7 +92,10 @@ impl Queue {
 
     /// One pass. Blob files that were under repair before it are repaired afterwards, unless one of
     /// their bodies is still waiting for a peer.
-    pub(in crate::queue) async fn scrub(&self) -> Result<(), MachineError> {
+    pub(in crate::queue) async fn scrub(
+        &self,
+        checksums: &mut Checksums,
+    ) -> Result<(), MachineError> {
         let prepare = |database: &Arc<Database>| {
             database.verify_files()?;
             database.restore_blob_frames()?;
@@ -98,6 +106,7 @@ impl Queue {
         let suspects = &self.suspects;
         let under_repair = suspects.files();
         self.throttle(usize::try_from(log_bytes).unwrap_or(usize::MAX)).await;
+        self.scrub_table_files(checksums).await?;
         for family in Database::table_families() {
             let step = move |database: &Database, from: Vec<u8>| {
                 let next = database.verify_rows(family, &from)?;
@@ -118,6 +127,20 @@ impl Queue {
                 self.damage().repaired(&file);
             }
         }
+        Ok(())
+    }
+
+    async fn scrub_table_files(&self, checksums: &mut Checksums) -> Result<(), StoreError> {
+        let mut current = Checksums::new();
+        for path in self.reader.read(|database| database.table_files()).await? {
+            let (file, known) = (path.clone(), checksums.get(&path).copied());
+            let read = self.reader.read(move |database| database.verify_table_file(&file, known));
+            if let Some((crc, bytes)) = read.await? {
+                current.insert(path, crc);
+                self.throttle(bytes).await;
+            }
+        }
+        *checksums = current;
         Ok(())
     }
 

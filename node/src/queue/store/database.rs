@@ -15,7 +15,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use prost::Message;
 use rocksdb::{
-    ColumnFamily, DB, Direction, FlushOptions, IteratorMode, ReadOptions, WriteBatch, WriteOptions,
+    Cache, ColumnFamily, DB, Direction, FlushOptions, IteratorMode, ReadOptions, WriteBatch,
+    WriteOptions,
 };
 
 pub(crate) use self::open::lock;
@@ -120,6 +121,8 @@ pub(crate) struct Database {
     /// Where damage is reported.
     pub(crate) damage: DamageLog,
     watermark: Watermark,
+    /// The block cache, and its capacity.
+    cache: (Cache, usize),
     /// The locked directory; released after the database is closed.
     _lock: File,
 }

@@ -31,8 +31,11 @@ pub(crate) fn lock(dir: &Path) -> Result<File, StoreError> {
 }
 
 pub(super) fn families(sizes: &Sizes) -> [ColumnFamilyDescriptor; 9] {
-    let cache = Cache::new_lru_cache(sizes.cache_bytes);
-    Family::ALL.map(|f| ColumnFamilyDescriptor::new(f.name(), family_options(f, sizes, &cache)))
+    families_with(sizes, &Cache::new_lru_cache(sizes.cache_bytes))
+}
+
+fn families_with(sizes: &Sizes, cache: &Cache) -> [ColumnFamilyDescriptor; 9] {
+    Family::ALL.map(|f| ColumnFamilyDescriptor::new(f.name(), family_options(f, sizes, cache)))
 }
 
 /// Records damage with which the store cannot run, and returns the error for it.
@@ -110,8 +113,10 @@ impl Database {
         let lock = lock(dir)?;
         let earlier = Finding::read(dir, DAMAGED);
         check(dir, sizes, damage)?;
-        let db = DB::open_cf_descriptors(&database_options(sizes), dir, families(sizes))
-            .map_err(|error| failure(dir, damage, "opening the database", error))?;
+        let cache = Cache::new_lru_cache(sizes.cache_bytes);
+        let db =
+            DB::open_cf_descriptors(&database_options(sizes), dir, families_with(sizes, &cache))
+                .map_err(|error| failure(dir, damage, "opening the database", error))?;
         let watermark = Watermark::create(dir, db.latest_sequence_number());
         let database = Self {
             db,
@@ -123,9 +128,12 @@ impl Database {
             suspects: Arc::default(),
             damage: damage.clone(),
             watermark: watermark.map_err(StoreError::file(dir))?,
+            cache: (cache, sizes.cache_bytes),
             _lock: lock,
         };
         damage.repaired(&dir.join(watermark::NAME));
+        // With a limit on open files, RocksDB opens a table only when it is read.
+        database.verify_files()?;
         earlier.map_or(Ok(()), |finding| database.check_again(&finding))?;
         Ok(database)
     }

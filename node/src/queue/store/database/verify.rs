@@ -1,7 +1,8 @@
 //! Reads whose purpose is to find damage: the steps of the scrub in table, log and manifest files.
 
 use std::fs::{self, File};
-use std::path::PathBuf;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rocksdb::ReadOptions;
@@ -90,6 +91,36 @@ impl Database {
         Ok(wrong)
     }
 
+    /// The table files that make up the database now.
+    pub(crate) fn table_files(&self) -> Result<Vec<PathBuf>, StoreError> {
+        let files = self.db.live_files().map_err(self.failed("listing files"))?;
+        Ok(files.iter().map(|file| self.dir().join(file.name.trim_start_matches('/'))).collect())
+    }
+
+    /// Returns the checksum and the size of a whole table file, and fails if the checksum is not the
+    /// `known` one. This covers what a scan of the rows does not read: indexes, filters, and deleted
+    /// rows. `None` if a compaction has deleted the file.
+    pub(crate) fn verify_table_file(
+        &self,
+        path: &Path,
+        known: Option<u32>,
+    ) -> Result<Option<(u32, usize)>, StoreError> {
+        let Ok(file) = File::open(path) else { return Ok(None) };
+        let (mut buffer, mut size, mut crc) = (vec![0; STEP_BYTES], 0, 0);
+        let problem = loop {
+            match file.read_at(&mut buffer, size as u64) {
+                Ok(0) if known.is_none_or(|known| known == crc) => return Ok(Some((crc, size))),
+                Ok(0) => break "it has changed since the last scrub".to_owned(),
+                Ok(read) => {
+                    (size, crc) = (size + read, crc32c::crc32c_append(crc, &buffer[..read]))
+                }
+                Err(error) if integrity::is_damage(&error) => break error.to_string(),
+                Err(error) => return Err(StoreError::file(path)(error)),
+            }
+        };
+        Err(condemn(self.dir(), &self.damage, &Finding::new(FileKind::Table, path, &problem)))
+    }
+
     /// Checks the WAL, and returns its size. Everything in it is also in memory, so a flush repairs
     /// it.
     pub(crate) fn verify_logs(&self) -> Result<u64, StoreError> {
@@ -110,8 +141,12 @@ impl Database {
         Ok(logs()?.iter().map(size).sum())
     }
 
-    /// Drops old files from the page cache, so that the scrub reads the disk and not memory.
+    /// Empties the block cache and drops old files from the page cache, so that the scrub reads the
+    /// disk and not memory.
     pub(crate) fn uncache_cold_files(&self) -> Result<(), StoreError> {
+        let (mut cache, capacity) = self.cache.clone();
+        cache.set_capacity(0);
+        cache.set_capacity(capacity);
         for extension in ["sst", "blob"] {
             let files = integrity::numbered(self.dir(), extension);
             for (_, path) in files.map_err(StoreError::file(self.dir()))? {
