@@ -265,7 +265,7 @@ async fn install(
     trial.cluster.mtactl(node, &["drain"]).await?;
     trial.cluster.terminate(node).await?;
     trial.cluster.restart_as(node, mtad).await?;
-    trial.cluster.wait_redundant().await?;
+    trial.cluster.wait_healthy().await?;
     check_mail_flows(trial, source, node).await?;
     check_mail_flows(trial, source, (node + 1) % 3).await
 }

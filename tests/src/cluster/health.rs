@@ -53,7 +53,7 @@ impl Cluster {
     }
 
     /// Waits until the cluster is healthy, every voter has applied all that its leader has, and
-    /// `cluster status` says that any node can be lost.
+    /// `cluster status` says that any node can be lost. Under load that moment is rare.
     ///
     /// # Errors
     ///

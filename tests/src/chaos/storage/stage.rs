@@ -46,7 +46,7 @@ impl Stage {
         let target = |domain: &str| Target { domain: domain.to_owned(), ..Target::default() };
         let targets = vec![target(QUEUED_DOMAIN), target(DELIVERED_DOMAIN)];
         let mut setting = Setting::new(3, Place::loopback(), directory.to_owned(), targets);
-        let own = match cell {
+        setting.more = match cell {
             Cell::Single(..) => {
                 setting.nodes = 1;
                 format!("queue-partitions 2\ncluster-listener {}\n", setting.place.free_port(0)?)
@@ -58,7 +58,6 @@ impl Stage {
             }
             Cell::Backlog => String::new(),
         };
-        setting.more = format!("health-listener 127.0.0.1:0\n{own}");
         let trial = Trial::start(setting).await?;
         if matches!(cell, Cell::Single(..)) {
             // A node has identity files only after it has founded a cluster.
@@ -116,6 +115,10 @@ impl Stage {
             self.trial.cluster.terminate(node).await?;
         }
         let directory = &self.trial.cluster.member(node).directory;
+        // A fixed port, because the node may open its listeners again during the repair.
+        let health = self.trial.cluster.place.free_port(node)?;
+        let config = std::fs::read_to_string(directory.join("config"))?;
+        std::fs::write(directory.join("config"), format!("{config}health-listener {health}\n"))?;
         files::damage(directory, (file, fault), &self.queued, self.seed)
     }
 
