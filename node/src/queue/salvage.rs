@@ -91,6 +91,7 @@ pub fn salvage(
     remove_dir(&scratch).map_err(StoreError::file(&scratch))?;
     let (mut report, others) = built?;
     if let Some(Remedy::Replace(damage)) = remedy(&source) {
+        report.unreadable.retain(|line| !damage.ends_with(line));
         report.unreadable.insert(0, damage);
     }
     Ok(Some(Salvaged { dir, report, others, store: store.to_owned(), is_aside, _lock: lock }))

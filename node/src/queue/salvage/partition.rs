@@ -71,16 +71,16 @@ pub(super) fn salvage(
     let lost = counted.open_recipients.saturating_sub(found.1);
     let orphans = before.orphans.saturating_sub(found.1.saturating_sub(before.recipients));
     let losses = [
-        (lost.max(orphans), "queued recipients are lost with their envelopes"),
+        (lost.max(orphans), "recipients lost with their envelopes"),
         (
             replica.holes_from(first_unapplied),
-            "log entries are lost, each with up to 64 messages or results",
+            "log entries lost, each with up to 64 messages or results",
         ),
-        (after.without_body, "messages have lost their bodies and will bounce"),
-        (before.reopened, "recipients are queued again and may get a second copy"),
+        (after.without_body, "messages without a body, which will bounce"),
+        (before.reopened, "recipients queued again, who may get a second copy"),
     ];
     let losses = losses.into_iter().filter(|(count, _)| *count > 0);
-    report.losses.extend(losses.map(|(count, what)| format!("{}: {count} {what}", replica.group)));
+    report.losses.extend(losses.map(|(count, what)| format!("{}: {what}: {count}", replica.group)));
     Ok(())
 }
 

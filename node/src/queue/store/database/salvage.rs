@@ -86,11 +86,10 @@ impl Wreck {
 
     /// Both databases number their families alike, so the write batches fit as they are.
     fn replay(&mut self, path: &Path, target: &Database) -> Result<(), StoreError> {
-        let (mut written, mut first_flaw, mut readable) = (Ok(()), None, 0);
+        let (mut written, mut first_flaw) = (Ok(()), None);
         let file = File::open(path).map_err(StoreError::file(path))?;
         let read = wal::read(file, |item| match item {
             Item::Record { bytes, .. } if written.is_ok() => {
-                readable += 1;
                 written = target.db.write(WriteBatch::from_data(bytes));
             }
             Item::Record { .. } => {}
@@ -100,7 +99,7 @@ impl Wreck {
         if let Some(at) = first_flaw {
             let path = path.display();
             self.unreadable.push(format!(
-                "log file {path}: unreadable at byte {at}; its {readable} intact writes were used"
+                "log file {path}: unreadable at byte {at}; its intact records were used"
             ));
         }
         written.map_err(target.failed("writing"))
