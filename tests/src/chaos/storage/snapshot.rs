@@ -33,6 +33,10 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Makes a node treat its disk as full, so that it purges all of its log that it can.
 const DISK_FULL: &str = "spool-min-free-space 4000000000\n";
 
+/// Flushes that are so many seconds apart belong to different purges.
+const ROUNDS_APART_S: u32 = 8;
+const DAY_S: u32 = 24 * 3600;
+
 const ARRIVES: &str = "p0: a snapshot arrives";
 const RECEIVED: &str = "p0: a snapshot is received; installing it";
 const INSTALLED: &str = "p0: a snapshot is installed";
@@ -201,16 +205,28 @@ async fn send_all_but_the_dot(cluster: &Cluster, node: u8, id: u32) -> Result<Cl
 /// Makes two nodes purge their logs, as they would after 2 GiB of mail.
 async fn purge_logs(cluster: &mut Cluster, nodes: [u8; 2]) -> Result<()> {
     restart_with(cluster, nodes, |config| format!("{config}{DISK_FULL}")).await?;
-    for node in nodes {
-        // A node with a full disk compacts its bodies after each purge. Only RocksDB logs that.
-        let path = cluster.member(node).directory.join("spool/store/LOG");
-        let log = || std::fs::read_to_string(&path).unwrap_or_default();
-        let compacted = async || log().contains("Manual compaction").then_some(());
-        eventually("a purge of the log", compacted).await?;
-    }
     cluster.wait_leader("p0").await?;
+    // A node with a full disk flushes its buffers after each request for a purge, about every 10 s,
+    // and only RocksDB logs that. The first request may come before the election, and a leader
+    // postpones a purge while it sends entries, so this waits for the second round.
+    for node in nodes {
+        let path = cluster.member(node).directory.join("spool/store/LOG");
+        let has_two_rounds = async || {
+            let log = std::fs::read_to_string(&path).ok()?;
+            let lines = log.lines().filter(|line| line.contains("Manual flush start"));
+            let times: Vec<u32> = lines.filter_map(second_of_day).collect();
+            ((times.last()? + DAY_S - times.first()?) % DAY_S >= ROUNDS_APART_S).then_some(())
+        };
+        eventually("two purges of the log", has_two_rounds).await?;
+    }
     restart_with(cluster, nodes, |config| config.replace(DISK_FULL, "")).await?;
     cluster.wait_leader("p0").await.map(drop)
+}
+
+/// The time of a line of RocksDB's log, which begins like `2026/01/31-23:59:59.123456`.
+fn second_of_day(line: &str) -> Option<u32> {
+    let mut parts = line.get(11..19)?.split(':');
+    parts.try_fold(0, |seconds, part| Some(seconds * 60 + part.parse::<u32>().ok()?))
 }
 
 async fn restart_with(
