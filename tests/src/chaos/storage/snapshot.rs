@@ -22,8 +22,8 @@ use crate::shim::Control;
 /// The mail in the snapshot. Log entries must be many, since a purge keeps the last 16.
 const MESSAGES: u32 = 120;
 const MESSAGE_BYTES: usize = 200_000;
-/// More than the HTTP/2 frame that holds the head of a snapshot, and less than its first chunk.
-const HEAD_BYTES: u64 = 640 << 10;
+/// Enough for the head of a snapshot, and less than its first chunk of data.
+const HEAD_BYTES: u64 = 256 << 10;
 /// Messages that a former leader has in its log, and nobody else.
 const UNCOMMITTED: std::ops::Range<u32> = MESSAGES..MESSAGES + 5;
 const UNCOMMITTED_BYTES: usize = 600_000;
