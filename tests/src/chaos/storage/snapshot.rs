@@ -22,8 +22,10 @@ use crate::shim::Control;
 /// The mail in the snapshot. Log entries must be many, since a purge keeps the last 16.
 const MESSAGES: u32 = 120;
 const MESSAGE_BYTES: usize = 200_000;
-/// Enough for the head of a snapshot, and less than its first chunk of data.
-const HEAD_BYTES: u64 = 256 << 10;
+/// More than the connection for heartbeats carries, and less than a snapshot's first chunk.
+const BULK_BYTES: u64 = 256 << 10;
+/// Limits a proxy to 1 MiB in this time, so that a snapshot cannot complete before it is stalled.
+const THROTTLE: Duration = Duration::from_millis(50);
 /// Messages that a former leader has in its log, and nobody else.
 const UNCOMMITTED: std::ops::Range<u32> = MESSAGES..MESSAGES + 5;
 const UNCOMMITTED_BYTES: usize = 600_000;
@@ -55,7 +57,7 @@ pub enum Role {
 /// How far the snapshot has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Its head has arrived, and no data.
+    /// Its head has arrived, and little or no data.
     Start,
     /// Half of its data has arrived.
     Transfer,
@@ -253,12 +255,19 @@ impl Transfer {
     /// Starts the receiver, and waits until its proxy has stalled the snapshot.
     async fn begin(cluster: &mut Cluster, receiver: u8, phase: Phase) -> Result<Self> {
         let half = u64::from(MESSAGES) * MESSAGE_BYTES as u64 / 2;
-        let stalled_after_bytes = Some(if phase == Phase::Start { HEAD_BYTES } else { half });
-        cluster.proxy(receiver)?.set(Way { stalled_after_bytes, ..Way::default() });
+        let stall_after = |bytes| Way { stalled_after_bytes: Some(bytes), ..Way::default() };
+        // The leader first probes the receiver's log with entries of unpredictable size, so the
+        // start of the snapshot has no known offset in the connection.
+        let throttled = Way { delay: THROTTLE, ..Way::default() };
+        let is_start = phase == Phase::Start;
+        cluster.proxy(receiver)?.set(if is_start { throttled } else { stall_after(half) });
         let transfer = Self { receiver, log_starts: [0, 1, 2].map(|n| cluster.log(n).len()) };
         cluster.restart(receiver).await?;
         transfer.wait_logged(cluster, ARRIVES).await?;
         let proxy = cluster.proxy(receiver)?;
+        if is_start {
+            proxy.set(stall_after(BULK_BYTES));
+        }
         eventually("the snapshot to stall", async || proxy.has_stalled().then_some(())).await?;
         Ok(transfer)
     }
