@@ -24,15 +24,15 @@ pub(crate) use self::show::{
 };
 pub(crate) use self::source::{Disable, Enable};
 pub(crate) use self::tls::{ShowTls, Tls};
-use crate::commands::audit::Audit;
 use crate::commands::backup::{Backup, Restore};
-use crate::commands::cert::Cert;
 use crate::commands::cluster::Cluster;
-use crate::commands::dkim::Dkim;
-use crate::commands::spf::Check;
-use crate::commands::sts::Sts;
-use crate::commands::tlsrpt::Tlsrpt;
-use crate::commands::why::{self, Why};
+use crate::commands::cluster::audit::Audit;
+use crate::commands::diagnose::dkim::Dkim;
+use crate::commands::diagnose::spf::Check;
+use crate::commands::queues::why::{self, Why};
+use crate::commands::tls::cert::Cert;
+use crate::commands::tls::sts::Sts;
+use crate::commands::tls::tlsrpt::Tlsrpt;
 use crate::output::Form;
 
 const ABOUT: &str = "Administers a Convoy node";
@@ -261,7 +261,7 @@ pub(crate) enum Command {
     #[command(subcommand, infer_subcommands = true, after_help = tls::EXAMPLES)]
     Tls(Tls),
     /// Check that all mail is accounted for: accepted = delivered + bounced + deleted + queued
-    #[command(after_help = crate::commands::audit::EXAMPLES)]
+    #[command(after_help = crate::commands::cluster::audit::EXAMPLES)]
     Audit(Audit),
     /// Look at the MTA-STS policies that the nodes keep, fetch them anew, forget them
     #[command(subcommand, infer_subcommands = true)]

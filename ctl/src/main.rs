@@ -15,9 +15,9 @@ mod table;
 
 use std::process::ExitCode;
 
-use crate::cli::Cli;
-use crate::error::Error;
-use crate::output::Output;
+use self::cli::Cli;
+use self::error::Error;
+use self::output::Output;
 
 fn main() -> ExitCode {
     let cli = match Cli::read(std::env::args_os()) {

@@ -5,8 +5,10 @@ use std::process::ExitCode;
 use std::sync::LazyLock;
 
 use clap::{CommandFactory, Parser, ValueEnum};
-use convoy_node::queue::FORMATS;
-use convoy_node::{VERSION, config, runtime};
+use convoy_base::VERSION;
+use convoy_config as config;
+use convoy_node::runtime;
+use convoy_state::format::FORMATS;
 
 /// For RocksDB, too.
 #[global_allocator]
@@ -109,11 +111,11 @@ enum Page {
 pub(crate) fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let done = if let Some(file) = arguments.check_config {
-        Ok(runtime::check::print(&file, arguments.shared.as_deref()))
+        Ok(runtime::config::check::print(&file, arguments.shared.as_deref()))
     } else if let (Some(file), Some(out)) = (arguments.split_config, arguments.out) {
-        runtime::split::print(&file, &out)
+        runtime::config::split::print(&file, &out)
     } else if let Some(string) = arguments.list_ciphers {
-        Ok(runtime::check::print_ciphers(&string))
+        Ok(runtime::config::check::print_ciphers(&string))
     } else if let Some(name) = arguments.describe {
         Ok(describe(&name))
     } else if let Some(page) = arguments.manual {
@@ -138,7 +140,7 @@ pub(crate) fn main() -> ExitCode {
 }
 
 fn describe(name: &str) -> bool {
-    match config::manual::describe(name) {
+    match config::schema::manual::describe(name) {
         Ok(text) => {
             runtime::say(format_args!("{}", text.trim_end()));
             true
@@ -152,7 +154,7 @@ fn describe(name: &str) -> bool {
 
 fn print_manual(page: Page) -> anyhow::Result<bool> {
     match page {
-        Page::Conf => runtime::say(config::manual::manual().trim_end()),
+        Page::Conf => runtime::say(config::schema::manual::manual().trim_end()),
         Page::Program => {
             clap_mangen::Man::new(Arguments::command())
                 .section("8")

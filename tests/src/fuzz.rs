@@ -7,7 +7,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
-use convoy_node::clock::monotonic;
+use convoy_base::clock::monotonic;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 

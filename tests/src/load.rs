@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::history::{Answer, At, Attempt, Recipient, Sent};
-use crate::parcel::{self, Kind};
+use crate::test_message::{self, Kind};
 
 /// How messages come.
 #[derive(Clone, Copy, Debug)]
@@ -209,10 +209,10 @@ fn parcel(load: &Load, id: u32) -> Parcel {
         refused.extend(bounces.then_some(n));
         let kind = if bounces { Kind::Bounce } else { Kind::Mail };
         let domain = &load.domains[(id as usize + usize::from(n)) % load.domains.len()];
-        parcel::address(Recipient { id, n }, kind, domain)
+        test_message::address(Recipient { id, n }, kind, domain)
     };
     let to = (0..count).map(&mut address).collect();
-    Parcel { to, refused, text: parcel::text(id, size) }
+    Parcel { to, refused, text: test_message::text(id, size) }
 }
 
 /// One connection after another until all is sent.

@@ -14,8 +14,8 @@ use tokio::net::TcpListener;
 use tokio::time::Instant;
 
 use crate::history::{At, Connection, Recipient, Transaction, Tried};
-use crate::parcel::{self, Kind};
 use crate::sink::{Behaviour, Observer, Received, Sink, Tls};
+use crate::test_message::{self, Kind};
 
 /// How a receiver treats what comes.
 #[derive(Clone, Debug, PartialEq)]
@@ -236,7 +236,7 @@ impl Observer for Desk {
     }
 
     fn recipient(&self, argument: &str) -> Option<String> {
-        if let Some((Kind::Bounce, _)) = parcel::recognise(argument) {
+        if let Some((Kind::Bounce, _)) = test_message::recognise(argument) {
             return Some("550 5.1.1 no such user".to_owned());
         }
         let defers = self.happens(self.manner().defer_recipients);
@@ -249,10 +249,10 @@ impl Observer for Desk {
         let recipients: Vec<_> = message
             .recipients
             .iter()
-            .filter_map(|argument| parcel::recognise(argument))
+            .filter_map(|argument| test_message::recognise(argument))
             .map(|(_, recipient)| recipient)
             .collect();
-        let intact = parcel::is_intact(&message.data);
+        let intact = test_message::is_intact(&message.data);
         let dot = self.ledger.now();
         let at = connection as usize;
         self.ledger.seen(|seen| {

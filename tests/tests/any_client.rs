@@ -6,12 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_node::clock::monotonic;
-use convoy_node::config::settings::{Config, SourceSettings};
-use convoy_node::id::MessageId;
-use convoy_node::smtp::address::Address;
-use convoy_node::smtp::reply::Reply;
-use convoy_node::smtp::server::{
+use convoy_base::clock::monotonic;
+use convoy_base::id::MessageId;
+use convoy_config::settings::{Config, SourceSettings};
+use convoy_message::address::Address;
+use convoy_smtp::reply::Reply;
+use convoy_smtp::server::{
     Action, AuthResult, HEADROOM_BYTES, Incoming, LogLine, MIN_BUFFER_BYTES, Policy, Server, Setup,
     SubmitResult, Tls,
 };

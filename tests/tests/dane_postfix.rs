@@ -6,11 +6,11 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use convoy_node::dns::tlsa::Tlsa;
-use convoy_node::tls::dane::Check;
+use convoy_dns::tlsa::Tlsa;
 use convoy_tests::certificates::{Authority, Identity};
 use convoy_tests::programs::try_run;
 use convoy_tests::signed::{Files, Signing, Zone};
+use convoy_tls::dane::Check;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tempfile::TempDir;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use convoy_node::clock::Timestamp;
+use convoy_base::clock::Timestamp;
 use convoy_tests::client::Client;
 use convoy_tests::node::Node;
 use convoy_tests::sink::{Behaviour, Received, Sink, Tls};

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use convoy_tests::history::{Limit, Rule};
-use convoy_tests::laws::{Tolerance, judge};
+use convoy_tests::invariants::{Tolerance, judge};
 use convoy_tests::node::eventually;
 use convoy_tests::place::Place;
 use convoy_tests::receiver::Manner;
-use convoy_tests::trial::{Setting, Target, Trial};
+use convoy_tests::test_run::{Setting, Target, Trial};
 use tempfile::TempDir;
 
 const CONNECTIONS: u32 = 4;

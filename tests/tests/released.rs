@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use convoy_node::clock::Timestamp;
+use convoy_base::clock::Timestamp;
 use convoy_tests::client::submit;
 use convoy_tests::history::{Answer, Transaction};
-use convoy_tests::laws::{Tolerance, judge};
+use convoy_tests::invariants::{Tolerance, judge};
 use convoy_tests::load::{Load, Pace, Source};
 use convoy_tests::node::{Launch, Node, eventually, mtactl_as};
 use convoy_tests::place::Place;
@@ -20,8 +20,8 @@ use convoy_tests::programs::{free_port, run};
 use convoy_tests::receiver::Manner;
 use convoy_tests::shim::{Control, Shim};
 use convoy_tests::sink::{Behaviour, Sink, Tls};
-use convoy_tests::trial::{Setting, Target, Trial};
-use convoy_tests::{parcel, rows};
+use convoy_tests::test_run::{Setting, Target, Trial};
+use convoy_tests::{rows, test_message};
 use tempfile::TempDir;
 
 /// Relative to the crate's directory, in which tests run.
@@ -75,7 +75,7 @@ fn recipients(fates: &[Fate]) -> BTreeSet<String> {
 
 fn text(id: u32) -> String {
     let size = if id == LARGE { LARGE_BYTES } else { [100, 2_000, 9_000][id as usize % 3] };
-    parcel::text(id, size)
+    test_message::text(id, size)
 }
 
 /// Writes the node's own file. Its paths are relative, and everything else is pushed.

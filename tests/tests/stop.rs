@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::client::Client;
-use convoy_tests::laws::{Tolerance, judge};
+use convoy_tests::invariants::{Tolerance, judge};
 use convoy_tests::load::Pace;
 use convoy_tests::node::eventually;
 use convoy_tests::place::Place;
 use convoy_tests::receiver::Manner;
-use convoy_tests::trial::{Setting, Target, Trial};
+use convoy_tests::test_run::{Setting, Target, Trial};
 use tempfile::TempDir;
 use tokio::time::Instant;
 

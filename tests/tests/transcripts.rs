@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use convoy_node::clock::{Instant, monotonic};
-use convoy_node::config::settings::{Config, SmtpUser, SourceSettings, UserMethod};
-use convoy_node::id::MessageId;
-use convoy_node::smtp::address::Address;
-use convoy_node::smtp::merge::Terms;
-use convoy_node::smtp::reply::Reply;
-use convoy_node::smtp::sasl;
-use convoy_node::smtp::server::{
+use convoy_base::clock::{Instant, monotonic};
+use convoy_base::id::MessageId;
+use convoy_config::settings::{Config, SmtpUser, SourceSettings, UserMethod};
+use convoy_message::address::Address;
+use convoy_smtp::merge::Terms;
+use convoy_smtp::reply::Reply;
+use convoy_smtp::sasl;
+use convoy_smtp::server::{
     Action, AuthResult, Conditions, HEADROOM_BYTES, Identity, Policy, Server, Setup, SubmitResult,
     Tls,
 };

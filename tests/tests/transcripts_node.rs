@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use convoy_node::id::MessageId;
-use convoy_node::smtp::sasl;
+use convoy_base::id::MessageId;
+use convoy_smtp::sasl;
 use convoy_tests::certificates::{self, Authority};
 use convoy_tests::client::Stream;
 use convoy_tests::node::{Node, base_config, eventually};

@@ -7,13 +7,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use convoy_tests::cluster::Cluster;
 use convoy_tests::history::Answer;
-use convoy_tests::laws::{Tolerance, judge};
+use convoy_tests::invariants::{Tolerance, judge};
 use convoy_tests::load::{Load, Pace, Source};
 use convoy_tests::node::{Launch, Node, base_config, eventually, mtactl, program};
 use convoy_tests::place::Place;
 use convoy_tests::receiver::Manner;
 use convoy_tests::sink::{Behaviour, Sink, Tls};
-use convoy_tests::trial::{Setting, Target, Trial};
+use convoy_tests::test_run::{Setting, Target, Trial};
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -1,5 +1,10 @@
 //! `acct status` and `rotate acct`.
 
+mod csv_reader;
+pub(crate) mod find;
+mod normalize_reply;
+pub(crate) mod stats;
+
 use convoy_proto::admin::{
     AcctFile, AcctReplica, AcctStatusReply, AcctStatusRequest, AcctWebhook, RotateAcctRequest,
 };

@@ -12,7 +12,8 @@ use convoy_proto::backup::backups_client::BackupsClient;
 use convoy_proto::backup::{Count, RestoreReply, RestoreRequest, SaveRequest};
 use serde_json::{Value, json};
 
-use super::{Done, push};
+use super::Done;
+use super::config::push;
 use crate::client::Connection;
 use crate::error::Error;
 use crate::format::{plain, time, time_zoned};

@@ -1,5 +1,12 @@
 //! `cluster …`: making a cluster, and letting nodes and operators into it; the rest is in `members`.
 
+pub(crate) mod audit;
+mod ca;
+mod members;
+mod operators;
+pub(crate) mod safe_to_stop;
+mod upgrade;
+
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
@@ -7,7 +14,7 @@ use clap::Subcommand;
 use convoy_proto::admin as proto;
 use serde_json::json;
 
-use super::{Done, authority, members, operators};
+use super::Done;
 use crate::client::Client;
 use crate::format::{parse_duration, time, time_zoned};
 use crate::output::{Answer, Output};
@@ -48,8 +55,8 @@ pub(crate) enum Cluster {
     #[command(after_help = operators::EXAMPLES)]
     Operator(operators::Operator),
     /// Show the authority that certificates come from, or put a new one in its place
-    #[command(after_help = authority::EXAMPLES)]
-    Authority(authority::Authority),
+    #[command(after_help = ca::EXAMPLES)]
+    Authority(ca::Authority),
 }
 
 /// `n3` or `3`.
@@ -66,7 +73,7 @@ pub(super) async fn run(client: Client, output: &Output, what: Cluster) -> Done 
         Cluster::Init => init(client, output).await,
         Cluster::Token { ttl, replaces } => token(client, output, ttl, replaces).await,
         Cluster::Operator(what) => operators::run(client, output, what).await,
-        Cluster::Authority(what) => authority::run(client, output, what).await,
+        Cluster::Authority(what) => ca::run(client, output, what).await,
     }
 }
 

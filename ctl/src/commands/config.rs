@@ -1,5 +1,10 @@
 //! `reload` and `config check`.
 
+mod bundle;
+pub(crate) mod push;
+pub(crate) mod settings;
+pub(crate) mod versions;
+
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
@@ -9,8 +14,8 @@ use convoy_proto::admin::{
 };
 use serde_json::{Value, json};
 
+use self::bundle::LARGEST;
 use super::Done;
-use super::gather::LARGEST;
 use crate::client::Client;
 use crate::error::Error;
 use crate::format::plain;

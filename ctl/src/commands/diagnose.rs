@@ -1,5 +1,9 @@
 //! `trace` and `resolve`: lines as they come.
 
+mod check_sources;
+pub(crate) mod dkim;
+pub(crate) mod spf;
+
 use std::io::{self, IsTerminal as _, Write as _};
 
 use convoy_proto::admin::{ResolveRequest, ResolveStep, StepKind, TraceLine, TraceRequest};

@@ -1,10 +1,21 @@
 //! `show queues` and `show topqueues`.
 
+pub(crate) mod limits;
+pub(crate) mod message;
+pub(crate) mod pause;
+pub(crate) mod rates;
+pub(crate) mod recipients;
+mod shared_queue;
+pub(crate) mod sources;
+pub(crate) mod totals;
+pub(crate) mod warm_up;
+pub(crate) mod why;
+
 use convoy_proto::admin::queue_item::Item;
 use convoy_proto::admin::{EventKind, ListEnd, QueueEvent, QueueMode, QueueRow, QueuesRequest};
 use convoy_proto::tree;
 
-use super::{Done, cut_short, home, sort};
+use super::{Done, cut_short, sort};
 use crate::cli::{Mode, Queues, Sort};
 use crate::client::Client;
 use crate::error::Error;
@@ -45,7 +56,7 @@ pub(super) async fn queues(
     let (rows, end) = ask(&mut client, request).await?;
     output.answer(&render(&rows, &end))?;
     if rows.is_empty() {
-        home::point_to(&mut client, &pattern, "show queues").await;
+        shared_queue::point_to(&mut client, &pattern, "show queues").await;
     }
     Ok(())
 }

@@ -1,5 +1,9 @@
 //! `show tls`, `tls broken` and `tls forget`.
 
+pub(crate) mod cert;
+pub(crate) mod sts;
+pub(crate) mod tlsrpt;
+
 use convoy_proto::admin::{
     BrokenTlsHost, BrokenTlsReply, BrokenTlsRequest, ForgetBrokenTlsRequest, TlsCount, TlsFailure,
     TlsReply, TlsRequest, TlsTally,

@@ -14,14 +14,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
+use convoy_base::clock::Timestamp;
+use convoy_config::settings::Server;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
-
-use crate::clock::Timestamp;
-use crate::config::settings::Server;
 
 /// Lines that may wait for the disk.
 const LINES_WAITING: usize = 16 * 1024;
@@ -205,5 +204,4 @@ impl Drop for Log {
 }
 
 #[cfg(test)]
-#[path = "log/log_test.rs"]
-mod log_test;
+mod tests;

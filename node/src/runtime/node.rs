@@ -8,33 +8,36 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use convoy_accounting::files::naming::Naming;
+use convoy_admin::Ports;
+use convoy_admin::node::probes::Probes;
+use convoy_admin::node::sampler;
+use convoy_admin::ports::RunState;
+use convoy_cluster::membership::reconciler::Left;
+use convoy_cluster::pki::renewal;
+use convoy_cluster::tls::ticket_secrets;
+use convoy_config::settings::AcctTarget;
+use convoy_dns::precache;
+use convoy_state::api::Meta as _;
+use convoy_tls::cert::file_watch::Stamps;
 use sd_notify::NotifyState;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-use super::cluster_rpc::ClusterRpc;
+use super::adapters::{admin, health};
+use super::cluster::reconciler::{Stewardship, hand_over};
+use super::cluster::{bootstrap, shared_tls};
+use super::components::{Parts, Tasks, partitions};
+use super::config::{certificates, reload};
 use super::log::Log;
-use super::opened::Opened;
-use super::parts::{Parts, Tasks, partitions};
-use super::rpc::Rpc;
+use super::servers::cluster_rpc::ClusterRpc;
+use super::servers::rpc::Rpc;
+use super::servers::{sink, web};
 use super::signals::Ended;
-use super::stewardship::{Stewardship, hand_over};
+use super::startup::Opened;
 use super::threads::Threads;
-use super::{certificates, dummy_smtp, founding, ports, reload, say, shared_tls, web};
-use super::{health, open_files, readiness};
-use crate::accounting::Naming;
-use crate::admin::Ports;
-use crate::admin::monitor;
-use crate::admin::ports::RunState;
-use crate::admin::probes::Probes;
-use crate::cluster::renewal;
-use crate::cluster::steward::Left;
-use crate::cluster::ticket_secrets;
-use crate::config::settings::AcctTarget;
-use crate::dns::precache;
-use crate::queue::door::Meta as _;
-use crate::tls::stamps::Stamps;
+use super::{open_files, readiness, say};
 
 /// How long clients and sessions may take to finish what they began.
 pub(super) const GRACE: Duration = Duration::from_secs(60);
@@ -67,7 +70,7 @@ impl Node {
     pub(super) async fn start(opened: Opened, log: Arc<Log>, threads: &Threads) -> Result<Self> {
         let runtime = threads.runtime();
         // Before mail is sent: a queue that leads there would be refused, and wait.
-        let dummy = dummy_smtp::bind(&opened.config);
+        let dummy = sink::bind(&opened.config);
         // What changes after this look is read once more.
         let files = Stamps::named_by(&opened.config);
         let (parts, mut tasks) = Parts::start(opened, log, threads).await?;
@@ -80,7 +83,7 @@ impl Node {
         parts.certificates.loaded(&parts.config.load());
         // Like clients, it is served until the node stops.
         tasks.doubting.push(runtime.spawn(parts.ingress.pick_up()));
-        let asked = Arc::new(ports::of(&parts));
+        let asked = Arc::new(admin::of(&parts));
         tasks.watching.extend(look_after(&parts, &asked));
 
         let inside = runtime.enter();
@@ -89,7 +92,7 @@ impl Node {
         let (web, following) = web::start(&parts, &asked);
         tasks.watching.push(following);
         // Sessions of a rehearsal go on until they have ended.
-        let (dummy, following) = dummy_smtp::start(&parts, threads.arbiters(), dummy);
+        let (dummy, following) = sink::start(&parts, threads.arbiters(), dummy);
         tasks.doubting.push(following);
         drop(inside);
         let probes = health::start_probes(&parts, &asked).await?;
@@ -147,7 +150,7 @@ impl Node {
         if let Some(address) = self.dummy {
             say(format_args!("mtad: dummy smtp on {address} (throws all mail away)"));
         }
-        if let Some(hint) = founding::next_step(&self.parts) {
+        if let Some(hint) = bootstrap::next_step(&self.parts) {
             say(format_args!("mtad: {hint}"));
             info!("{hint}");
         }
@@ -251,7 +254,7 @@ fn look_after(parts: &Arc<Parts>, asked: &Ports) -> Vec<JoinHandle<()>> {
     let secrets = Arc::clone(&parts.ticket_secrets);
     let mut tasks = parts.encryption.begin(runtime);
     tasks.extend([
-        runtime.spawn(monitor::run(Arc::clone(&asked.monitor), ingress, sending)),
+        runtime.spawn(sampler::run(Arc::clone(&asked.monitor), ingress, sending)),
         runtime.spawn(watch_actors(Arc::clone(parts))),
         runtime.spawn(parts.ingress.watch_memory()),
         runtime.spawn(precache::keep(Arc::clone(config), Arc::clone(&names.usual))),

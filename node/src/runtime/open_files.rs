@@ -1,11 +1,10 @@
 //! Sets up the budget of file descriptors, and warns when the configuration does not fit into it.
 
+use convoy_admin::node::process_metrics;
+use convoy_base::descriptors::{self, Budget, Consumer};
+use convoy_config::Config;
 use rustix::process::{Resource, getrlimit};
 use tracing::{info, warn};
-
-use crate::admin::process;
-use crate::config::Config;
-use crate::descriptors::{self, Budget, Consumer};
 
 /// Assumed to be open when `/proc` cannot be read.
 const OPEN_ESTIMATE: u32 = 64;
@@ -13,7 +12,7 @@ const OPEN_ESTIMATE: u32 = 64;
 /// Splits the limit on open files. To be called once the threads run and before the store is opened.
 pub(super) fn install_budget() {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let budget = Budget::new(limit, process::open_descriptors().unwrap_or(OPEN_ESTIMATE));
+    let budget = Budget::new(limit, process_metrics::open_descriptors().unwrap_or(OPEN_ESTIMATE));
     descriptors::install(budget);
     let (limit, store, pool) = (budget.limit(), budget.store(), budget.pool());
     info!("{limit} files may be open: {store} are reserved for the store, {pool} for connections");

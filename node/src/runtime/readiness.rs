@@ -9,15 +9,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use convoy_admin::node::health::Unready;
+use convoy_admin::ports::RuntimePort;
+use convoy_state::api::Export as _;
+use convoy_state::api::Meta as _;
 use sd_notify::NotifyState;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use super::parts::Parts;
-use super::{health, say, stewardship};
-use crate::admin::health::Unready;
-use crate::admin::ports::RuntimePort;
-use crate::queue::door::Meta as _;
+use super::adapters::health;
+use super::cluster::reconciler;
+use super::components::Parts;
+use super::say;
 
 /// How long clients are kept waiting for the greeting. An election takes a second or two.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -43,7 +46,7 @@ pub(super) async fn open(parts: Arc<Parts>) {
         leader_known(&parts, WAITING_STEP).await;
         let _late = timeout(PATIENCE, parts.queue.catch_up()).await;
     }
-    stewardship::open(&parts);
+    reconciler::open(&parts);
 }
 
 async fn leader_known(parts: &Arc<Parts>, step: Duration) {

@@ -1,12 +1,12 @@
 //! What ends a node or makes it read its configuration again.
 
 use anyhow::{Context, Result};
+use convoy_store::db::FatalHook;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tracing::{error, info};
 
 use super::node::Node;
-use crate::queue::store::FatalHook;
 
 /// Why the node is to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

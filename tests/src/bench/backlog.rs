@@ -8,12 +8,12 @@ use std::time::Duration;
 use anyhow::Result;
 use tokio::time::{Instant, sleep};
 
-use super::figures::{Curve, Figure, Sample};
+use super::counters::Tally;
 use super::flow::{MIB, Workload};
+use super::results::{Curve, Figure, Sample};
 use super::source::{Amount, Load, Sent, connect, send};
 use super::stage::Stage;
 use super::systems::End;
-use super::tally::Tally;
 use super::usage::{Usage, memory};
 
 /// Between two looks at memory and backlog.

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::figures::{Curve, Figure, Sample};
+use super::counters::Tally;
+use super::results::{Curve, Figure, Sample};
 use super::source::{Amount, Load, Sent, send};
 use super::stage::Stage;
 use super::statistics::quantile;
 use super::systems::Running;
-use super::tally::Tally;
 use super::target::Behaviour;
 use super::usage::{Processors, Usage, memory, peak_memory};
 

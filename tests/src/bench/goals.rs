@@ -2,12 +2,13 @@
 
 use std::fmt;
 
-use super::figures::Figure;
-use super::report::Report;
-use super::statistics::Spread;
-use super::systems::System::{self, Convoy, Convoy3};
 use Bound::{Least, Most};
 use Measure::{Itself, PercentOfLimit, TimesPostfix};
+
+use super::report::Report;
+use super::results::Figure;
+use super::statistics::Spread;
+use super::systems::System::{self, Convoy, Convoy3};
 
 /// A figure and how good it should be.
 #[derive(Clone, Copy, Debug)]

@@ -16,8 +16,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::figures::{Figure, Sample};
 use super::flow::{Workload, measure};
+use super::results::{Figure, Sample};
 use super::source::{Amount, Load, SERVER_NAME};
 use super::stage::Stage;
 use super::wire::Wire;

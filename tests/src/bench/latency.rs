@@ -13,8 +13,8 @@ use anyhow::{Context, Result};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use super::figures::{Curve, Figure, Sample};
 use super::flow::{Workload, curve, flow, measure, ms};
+use super::results::{Curve, Figure, Sample};
 use super::source::Load;
 use super::stage::Stage;
 use super::statistics::quantile;

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::figures::{Curve, Sample};
 use super::report::Report;
+use super::results::{Curve, Sample};
 use super::scenarios::Scenario;
 use super::systems::System;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use super::figures::{Figure, Sample};
 use super::goals::{self, Goal};
+use super::results::{Figure, Sample};
 use super::scenarios::Scenario;
 use super::statistics::Spread;
 use super::systems::System;

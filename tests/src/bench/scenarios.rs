@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::Result;
 
 use super::backlog::backlog;
-use super::figures::{Figure, Sample};
 use super::flow::{Workload, crowd, domains, flow, nodes};
 use super::handshakes::{connections, handshakes};
 use super::latency::latency;
+use super::results::{Figure, Sample};
 use super::source::Amount;
 use super::stage::{Bench, Stage};
 use super::systems::System;

@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::letter::Stationery;
-use super::tally::Tally;
+use super::counters::Tally;
+use super::message::Stationery;
 use super::wire::{Socket, Wire, for_tls};
 
 /// How much is sent.

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::figures::Sample;
+use super::counters::Tally;
 use super::flow::Workload;
-use super::letter::Stationery;
+use super::message::Stationery;
+use super::results::Sample;
 use super::source::{Amount, Load, send};
 use super::systems::{Running, Setting, System};
-use super::tally::Tally;
 use super::target::{Behaviour, Target};
 use crate::certificates::{Authority, client_config};
 use crate::cluster::fresh_directory;

@@ -15,8 +15,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_rustls::TlsAcceptor;
 
-use super::letter::{LAST_LINE, addressees, recipient};
-use super::tally::Tally;
+use super::counters::Tally;
+use super::message::{LAST_LINE, addressees, recipient};
 use super::wire::{Wire, for_tls};
 use crate::receiver::Manner;
 

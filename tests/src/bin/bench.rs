@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
-use convoy_tests::bench::figures::{Figure, Sample};
 use convoy_tests::bench::flow::Workload;
 use convoy_tests::bench::report::{Report, Run};
+use convoy_tests::bench::results::{Figure, Sample};
 use convoy_tests::bench::scenarios::{Scenario, scenarios};
 use convoy_tests::bench::source::Amount;
 use convoy_tests::bench::stage::Bench;

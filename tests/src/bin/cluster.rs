@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::cluster::{Status, fresh_directory};
-use convoy_tests::laws::{Judgement, Tolerance, judge};
+use convoy_tests::invariants::{Judgement, Tolerance, judge};
 use convoy_tests::load::{Pace, Source};
 use convoy_tests::place::Place;
 use convoy_tests::receiver::Manner;
-use convoy_tests::trial::{Setting, Target, Trial};
+use convoy_tests::test_run::{Setting, Target, Trial};
 use tokio::time::sleep;
 
 const NODES: u8 = 3;

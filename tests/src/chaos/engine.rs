@@ -15,14 +15,14 @@ use self::idle::idle;
 use super::report::{Idle, Outcome};
 use super::{AFTERWARDS, Needs, Scenario, Step, Who};
 use crate::history::{Answer, At, Limit, Rule, Sent};
-use crate::laws::{Judgement, Law, Tolerance, Violation, judge};
+use crate::invariants::{Judgement, Law, Tolerance, Violation, judge};
 use crate::load::{Load, Pace, Source};
 use crate::network::Network;
 use crate::place::Place;
 use crate::proxy::Way;
 use crate::receiver::Manner;
 use crate::shim::{self, Control, Shim};
-use crate::trial::{Setting, Target, Trial};
+use crate::test_run::{Setting, Target, Trial};
 
 /// At most so many messages in one scenario.
 const MESSAGES: u32 = 20_000;

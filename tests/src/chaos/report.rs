@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::figures::{Figure, figures as all_figures};
+use super::stats::{Figure, figures as all_figures};
 use crate::history::Rule;
-use crate::laws::Judgement;
+use crate::invariants::Judgement;
 
 /// What a cluster costs when it has nothing to do, the most of its nodes.
 #[derive(Clone, Copy, Debug, Default)]

@@ -6,10 +6,10 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use convoy_base::clock::Timestamp;
 use jiff::civil::Date;
 
 use super::LogSettings;
-use crate::clock::Timestamp;
 
 /// An open log.
 pub(super) struct Target {

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
+use convoy_base::clock::Timestamp;
+
 use super::file::Target;
 use super::{Command, Item};
-use crate::clock::Timestamp;
 
 /// Without lines, the thread wakes this often to rotate at midnight and to tell what was lost.
 const IDLE: Duration = Duration::from_secs(1);

@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn damage_touches_the_messages_around_it() {
-        let content: String = (0..5).map(|id| crate::parcel::text(id, 1000)).collect();
+        let content: String = (0..5).map(|id| crate::test_message::text(id, 1000)).collect();
         let texts = message_offsets(content.as_bytes());
         assert_eq!(touched(&texts, &(texts[2].0..texts[2].0 + 1)), [2, 3].into());
         assert_eq!(touched(&texts, &(0..content.len())).len(), 5);

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::stage::Stage;
 use super::{Fault, File};
-use crate::laws::Judgement;
+use crate::invariants::Judgement;
 use crate::node::eventually;
 
 /// Longer than the goal, so that a slow repair is measured and not only failed.
@@ -20,7 +20,8 @@ pub(super) async fn run(stage: &mut Stage, file: File, fault: Fault) -> Result<J
     let node = cluster.wait_leader("p0").await?;
     if matches!(file, File::Accounting | File::Ledger) {
         let directory = &cluster.member(node).directory;
-        let has_rows = async || crate::trial::read(directory).ok().filter(|rows| !rows.is_empty());
+        let has_rows =
+            async || crate::test_run::read(directory).ok().filter(|rows| !rows.is_empty());
         eventually("accounting rows on the node", has_rows).await?;
     }
     let damaged = stage.damage(node, file, fault).await?;

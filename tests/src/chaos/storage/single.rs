@@ -12,9 +12,9 @@ use super::files::Damaged;
 use super::stage::Stage;
 use super::{Fault, File};
 use crate::history::{At, History, Recipient, Row};
-use crate::laws::{Judgement, Law, Tolerance, Violation, judge};
+use crate::invariants::{Judgement, Law, Tolerance, Violation, judge};
 use crate::node::{EarlyExit, eventually, program};
-use crate::{parcel, programs};
+use crate::{programs, test_message};
 
 const NODE: u8 = 0;
 /// A damaged page costs the rest of its 32 KiB block of the log, and the writes that span it.
@@ -24,7 +24,7 @@ const ROWS_TIME: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(stage: &mut Stage, file: File, fault: Fault) -> Result<Judgement> {
     let directory = stage.trial.cluster.member(NODE).directory.clone();
-    let earlier_rows = crate::trial::read(&directory)?;
+    let earlier_rows = crate::test_run::read(&directory)?;
     let damaged = stage.damage(NODE, file, fault).await?;
     let needs_salvage = matches!(file, File::Log | File::Table | File::Manifest | File::Current);
     let is_cut = matches!(fault, Fault::Truncate | Fault::Delete);
@@ -136,7 +136,7 @@ fn readable_rows(directory: &Path, earlier: &[Row]) -> Result<Vec<Row>> {
     for path in crate::rows::files(directory, "acct")? {
         let text = String::from_utf8_lossy(&std::fs::read(path)?).into_owned();
         rows.extend(pattern.captures_iter(&text).filter_map(|row| {
-            Some(Row { recipient: parcel::recognise(&row[2])?.1, delivered: &row[1] == "d" })
+            Some(Row { recipient: test_message::recognise(&row[2])?.1, delivered: &row[1] == "d" })
         }));
     }
     let mut seen = HashSet::new();

@@ -13,11 +13,11 @@ use super::stage::{QUEUED_DOMAIN, Stage};
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::history::{Answer, Attempt, Recipient, Sent};
-use crate::laws::Judgement;
+use crate::invariants::Judgement;
 use crate::node::eventually;
-use crate::parcel::{self, Kind};
 use crate::proxy::Way;
 use crate::shim::Control;
+use crate::test_message::{self, Kind};
 
 /// The mail in the snapshot. Log entries must be many, since a purge keeps the last 16.
 const MESSAGES: u32 = 120;
@@ -194,13 +194,15 @@ async fn leave_behind(stage: &mut Stage, role: Role) -> Result<u8> {
 async fn send_all_but_the_dot(cluster: &Cluster, node: u8, id: u32) -> Result<Client> {
     let mut client = Client::connect(cluster.member(node).smtp).await?;
     client.ehlo().await?;
-    let to = parcel::address(Recipient { id, n: 0 }, Kind::Mail, QUEUED_DOMAIN);
+    let to = test_message::address(Recipient { id, n: 0 }, Kind::Mail, QUEUED_DOMAIN);
     for (command, code) in [("MAIL FROM:<>", 250), (&format!("RCPT TO:<{to}>"), 250), ("DATA", 354)]
     {
         client.send(command).await?;
         client.expect(code).await?;
     }
-    client.raw(parcel::text(id, UNCOMMITTED_BYTES).replace("\r\n.", "\r\n..").as_bytes()).await?;
+    client
+        .raw(test_message::text(id, UNCOMMITTED_BYTES).replace("\r\n.", "\r\n..").as_bytes())
+        .await?;
     Ok(client)
 }
 

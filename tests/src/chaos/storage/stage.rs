@@ -11,12 +11,12 @@ use tokio::time::Instant;
 use super::files::{self, Damaged};
 use super::{Cell, Fault, File};
 use crate::history::{Sent, Transaction};
-use crate::laws::{Judgement, Tolerance, judge};
+use crate::invariants::{Judgement, Tolerance, judge};
 use crate::load::Load;
 use crate::node::eventually;
 use crate::place::Place;
 use crate::shim::Shim;
-use crate::trial::{Setting, Target, Trial};
+use crate::test_run::{Setting, Target, Trial};
 
 /// Mail to this domain waits until the fault is over.
 pub(super) const QUEUED_DOMAIN: &str = "queued.example";

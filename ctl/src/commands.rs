@@ -1,0 +1,136 @@
+//! One file per group of commands: ask the node, render the answer.
+
+mod acct;
+pub(crate) mod backup;
+pub(crate) mod cluster;
+mod config;
+mod control;
+pub(crate) mod diagnose;
+pub(crate) mod queues;
+mod shell;
+mod status;
+pub(crate) mod tls;
+
+use self::acct::{find, stats};
+use self::cluster::audit;
+use self::config::{push, settings, versions};
+use self::diagnose::{dkim, spf};
+use self::queues::{limits, message, pause, rates, recipients, sources, totals, warm_up, why};
+use self::tls::{cert, sts, tlsrpt};
+use crate::cli::{Acct, Cli, Command, Config, Rotate, Show, Sort, Test};
+use crate::client::{Target, connect, open};
+use crate::error::Error;
+use crate::output::Output;
+
+type Done = Result<(), Error>;
+
+/// Does what the command line says.
+pub(crate) async fn run(cli: Cli, output: &mut Output) -> Done {
+    let target = || Target::of(cli.socket.clone(), cli.node.clone(), cli.credentials.clone());
+    let client = match &cli.command {
+        Command::Completions { shell } => return shell::completions(*shell, output),
+        Command::Man => return shell::manual(output),
+        Command::Acct(Acct::Find(options)) => return find::find(output, options),
+        Command::Acct(Acct::Stats(options)) => return stats::stats(output, options),
+        Command::Tlsrpt(tlsrpt::Tlsrpt::Show { file }) => return tlsrpt::show(output, file),
+        Command::Backup(options) => {
+            return backup::backup(open(&target()?, cli.local).await?, output, options).await;
+        }
+        Command::Restore(options) => {
+            return backup::restore(open(&target()?, cli.local).await?, output, options).await;
+        }
+        _ => connect(&target()?, cli.local).await?,
+    };
+    match cli.command {
+        Command::Status | Command::Show(Show::Status) => status::status(client, output).await,
+        Command::Show(Show::Version) => status::version(client, output).await,
+        Command::Show(Show::Queues(options)) => queues::queues(client, output, options, None).await,
+        Command::Show(Show::Topqueues(options)) => {
+            queues::queues(client, output, options, Some(Sort::Rcpt)).await
+        }
+        Command::Show(Show::Domains(options)) => {
+            totals::domains(client, output, options, None).await
+        }
+        Command::Show(Show::Topdomains(options)) => {
+            totals::domains(client, output, options, Some(Sort::Rcpt)).await
+        }
+        Command::Show(Show::Vmtas(options)) => totals::vmtas(client, output, options).await,
+        Command::Show(Show::Jobs(options)) => totals::jobs(client, output, options).await,
+        Command::Show(Show::Rates(options)) => rates::rates(client, output, options).await,
+        Command::Show(Show::Limits(options)) => limits::limits(client, output, options).await,
+        Command::Show(Show::Warmup(options)) => warm_up::warm_up(client, output, options).await,
+        Command::Show(Show::Disabled(what)) => sources::show(client, output, what).await,
+        Command::Show(Show::Tls(options)) => tls::show(client, output, options).await,
+        Command::Show(Show::Settings { queue }) => settings::settings(client, output, &queue).await,
+        Command::Show(Show::VmtaSettings { vmta }) => settings::of_vmta(client, output, vmta).await,
+        Command::Show(Show::Message { id }) => message::message(client, output, id).await,
+        Command::Why(options) => why::why(client, output, options).await,
+        Command::List(options) => recipients::list(client, output, options).await,
+        Command::Delete(options) => recipients::delete(client, output, options).await,
+        Command::Reroute(options) => recipients::reroute(client, output, options).await,
+        Command::Pause(what) => pause::pause(client, output, what).await,
+        Command::Resume(what) => pause::resume(client, output, what).await,
+        Command::Set(what) => pause::set(client, output, what).await,
+        Command::Disable(what) => sources::disable(client, output, what).await,
+        Command::Enable(what) => sources::enable(client, output, what).await,
+        Command::Schedule(options) => pause::schedule(client, output, options).await,
+        Command::Reload => config::reload(client, output).await,
+        Command::Config(Config::Check { file }) => config::check(client, output, file).await,
+        Command::Check(what) => spf::check(client, output, what).await,
+        Command::Test(Test::Config) => config::check(client, output, None).await,
+        Command::Config(Config::Push { file, options }) => {
+            push::push(client, output, file, options).await
+        }
+        Command::Config(Config::Rollback { version, options }) => {
+            push::rollback(client, output, version, options).await
+        }
+        Command::Config(Config::History) => versions::history(client, output).await,
+        Command::Config(Config::Show { version, secrets }) => {
+            versions::show(client, output, version, secrets).await
+        }
+        Command::Config(Config::Diff { sides, secrets }) => {
+            versions::diff(client, output, sides, secrets).await
+        }
+        Command::Rotate(Rotate::Acct { file }) => acct::rotate(client, output, file).await,
+        Command::Rotate(Rotate::Log) => control::rotate_log(client, output).await,
+        Command::Acct(Acct::Status) => acct::status(client, output).await,
+        Command::Trace(options) => diagnose::trace(client, output, options).await,
+        Command::Resolve(options) => diagnose::resolve(client, output, options).await,
+        Command::Clear(what) => control::clear(client, output, what).await,
+        Command::Reset(what) => control::reset(client, output, what).await,
+        Command::Cluster(what) => cluster::run(client, output, what).await,
+        Command::Tls(what) => tls::run(client, output, what).await,
+        Command::Audit(options) => audit::audit(client, output, options).await,
+        Command::Cert(what) => cert::run(client, output, what).await,
+        Command::Drain => control::drain(client, output).await,
+        Command::Sts(what) => sts::run(client, output, what).await,
+        Command::Dkim(what) => dkim::run(client, output, what).await,
+        Command::Tlsrpt(what) => tlsrpt::run(client, output, what).await,
+        // Answered above.
+        Command::Backup(_)
+        | Command::Restore(_)
+        | Command::Completions { .. }
+        | Command::Man
+        | Command::Acct(Acct::Find(_) | Acct::Stats(_)) => Ok(()),
+    }
+}
+
+/// The order as the protocol names it.
+fn sort(chosen: Option<Sort>, otherwise: Option<Sort>) -> convoy_proto::admin::Sort {
+    match chosen.or(otherwise) {
+        None | Some(Sort::Name) => convoy_proto::admin::Sort::Name,
+        Some(Sort::Rcpt) => convoy_proto::admin::Sort::Recipients,
+        Some(Sort::Size) => convoy_proto::admin::Sort::Size,
+    }
+}
+
+/// `DOMAIN[/VMTA]` in two.
+fn split_queue(queue: &str) -> (String, String) {
+    let (domain, vmta) = queue.split_once('/').unwrap_or((queue, ""));
+    (domain.to_owned(), vmta.to_owned())
+}
+
+/// The list ended without its last item.
+fn cut_short() -> Error {
+    Error::Local("the connection to mtad broke in the middle of the answer".to_owned())
+}

@@ -1,0 +1,179 @@
+//! `acct find`: rows of accounting files.
+
+use serde_json::{Map, Value, json};
+
+use super::csv_reader::{self, Column, Row};
+use crate::cli::Find;
+use crate::commands::Done;
+use crate::error::Error;
+use crate::output::{Items, Output};
+use crate::table::{Align, Table};
+
+/// Rows that are shown to who does not say how many.
+const USUAL: u64 = 100;
+/// Rows that share the widths of one table.
+const ROWS_PER_TABLE: usize = 1000;
+/// Bytes that are printed at once.
+const CHUNK: usize = 64 * 1024;
+
+/// What a table shows of each row.
+const SHOWN: [(&str, Column); 7] = [
+    ("time", Column::Logged),
+    ("type", Column::Kind),
+    ("rcpt", Column::Rcpt),
+    ("vmta", Column::Vmta),
+    ("category", Column::Category),
+    ("status", Column::Status),
+    ("answer", Column::Answer),
+];
+
+pub(crate) fn find(output: &Output, options: &Find) -> Done {
+    let most = match options.maxitems {
+        Some(0) => u64::MAX,
+        Some(most) => most,
+        None if options.csv => u64::MAX,
+        None => USUAL,
+    };
+    let mut printer = Printer::new(output, options.csv);
+    let mut more = false;
+    let (mut shown, mut text) = (0, String::new());
+    let gaps = csv_reader::read(&options.which, |row| {
+        if shown == most {
+            more = true;
+            return Ok(false);
+        }
+        shown += 1;
+        printer.add(row, &mut text)?;
+        if text.len() >= CHUNK {
+            output.raw(&text)?;
+            text.clear();
+        }
+        Ok(true)
+    })?;
+    let fault = gaps.fault();
+    text.push_str(&printer.end(shown, more, fault.as_deref()));
+    output.raw(&text)?;
+    fault.map_or(Ok(()), |fault| Err(Error::Found(fault)))
+}
+
+/// Rows in the form that is wanted.
+enum Printer {
+    /// For people.
+    Tables(Vec<[String; SHOWN.len()]>),
+    /// For programs; the header line that was printed last.
+    Csv(csv::ByteRecord),
+    Items(Items),
+}
+
+impl Printer {
+    fn new(output: &Output, as_csv: bool) -> Self {
+        match (as_csv, output.is_for_programs()) {
+            (true, _) => Self::Csv(csv::ByteRecord::new()),
+            (false, true) => Self::Items(output.items("record")),
+            (false, false) => Self::Tables(Vec::new()),
+        }
+    }
+
+    /// Adds a row; what can be printed by now is put into `text`.
+    fn add(&mut self, row: &Row<'_>, text: &mut String) -> Result<(), Error> {
+        match self {
+            Self::Tables(rows) => {
+                rows.push(SHOWN.map(|(_, column)| row.get(column).into_owned()));
+                if rows.len() == ROWS_PER_TABLE {
+                    text.push_str(&table(&std::mem::take(rows)));
+                }
+            }
+            Self::Csv(header) => {
+                if *header != *row.titles() {
+                    header.clone_from(row.titles());
+                    text.push_str(&line(header)?);
+                }
+                text.push_str(&line(row.values)?);
+            }
+            Self::Items(items) => text.push_str(&items.next(&data(row))),
+        }
+        Ok(())
+    }
+
+    /// What is left to print. A `fault` fails the command.
+    fn end(self, shown: u64, more: bool, fault: Option<&str>) -> String {
+        match self {
+            Self::Tables(rows) => {
+                let rest = if rows.is_empty() { String::new() } else { table(&rows) };
+                let more = if more { "; there are more, see --maxitems" } else { "" };
+                format!("{rest}{shown} row(s) shown{more}.\n")
+            }
+            Self::Csv(_) => String::new(),
+            Self::Items(items) => items.end(&json!({"shown": shown, "more": more}), fault),
+        }
+    }
+}
+
+fn table(rows: &[[String; SHOWN.len()]]) -> String {
+    let mut table = Table::new(&SHOWN.map(|(title, _)| (title, Align::Left)));
+    for row in rows {
+        table.row(row.clone());
+    }
+    table.text()
+}
+
+/// A row as accounting files have it.
+fn line(values: &csv::ByteRecord) -> Result<String, Error> {
+    let failed = |error: &dyn std::fmt::Display| Error::Local(error.to_string());
+    let mut writer =
+        csv::WriterBuilder::new().terminator(csv::Terminator::CRLF).from_writer(Vec::new());
+    writer.write_byte_record(values).map_err(|error| failed(&error))?;
+    let bytes = writer.into_inner().map_err(|error| failed(&error))?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// All columns by their names.
+fn data(row: &Row<'_>) -> Value {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let pairs = row.titles().iter().zip(row.values);
+    let fields = pairs.map(|(title, value)| (text(title), Value::from(text(value))));
+    Value::Object(fields.collect::<Map<String, Value>>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::Which;
+    use crate::commands::acct::csv_reader;
+    use crate::output::Form;
+
+    /// What is printed of a file in a form.
+    fn printed(form: Form, as_csv: bool, file: &str) -> String {
+        let name = format!("mtactl-find-{}-{as_csv}-{form:?}", std::process::id());
+        let path = std::env::temp_dir().join(name);
+        std::fs::write(&path, file).unwrap();
+        let which = Which { files: vec![path.clone()], ..Which::default() };
+        let mut printer = Printer::new(&Output::new(form), as_csv);
+        let (mut text, mut shown) = (String::new(), 0);
+        csv_reader::read(&which, |row| {
+            shown += 1;
+            printer.add(row, &mut text)?;
+            Ok(true)
+        })
+        .unwrap();
+        std::fs::remove_file(&path).unwrap();
+        text + &printer.end(shown, false, None)
+    }
+
+    #[test]
+    fn rows_are_shown_in_each_form() {
+        let file =
+            "type,timeLogged,rcpt,dsnDiag\r\nb,2026-01-31,a@b.example,\"550 no, \"\"spam\"\"\"\r\n";
+        assert_eq!(printed(Form::Text, true, file), file);
+        let expected = "\
+time        type  rcpt         vmta  category  status  answer
+2026-01-31  b     a@b.example                          550 no, \"spam\"
+1 row(s) shown.
+";
+        assert_eq!(printed(Form::Text, false, file), expected);
+        let json: Value = serde_json::from_str(&printed(Form::Json, false, file)).unwrap();
+        assert_eq!(json["data"]["record"][0]["dsnDiag"], "550 no, \"spam\"");
+        assert_eq!(json["data"]["shown"], 1);
+        assert!(printed(Form::Dom, false, file).starts_with("record[0].dsnDiag=\"550 no,"));
+    }
+}

@@ -1,0 +1,76 @@
+//! What servers answer, without what differs from message to message. Pure.
+
+use std::net::IpAddr;
+
+/// Characters that are kept of an answer.
+const LONGEST: usize = 200;
+/// A word of letters and digits that is so long is an id, or the name of one host of many.
+const LONG_WORD: usize = 10;
+/// Codes of status and the like are shorter numbers.
+const LONG_NUMBER: usize = 5;
+
+/// The gist of an answer about a recipient: answers that mean the same have one.
+pub(crate) fn gist(answer: &str, rcpt: &str) -> String {
+    let mailbox = rcpt.rsplit_once('@').map_or(rcpt, |(mailbox, _)| mailbox);
+    let mut gist = String::new();
+    let answer = answer.strip_prefix("smtp;").unwrap_or(answer);
+    for piece in answer.split_inclusive(|c: char| !is_of_word(c)) {
+        let word = piece.trim_end_matches(|c: char| !is_of_word(c) || ".:-".contains(c));
+        gist.push_str(if differs(word, mailbox) { "*" } else { word });
+        gist.push_str(&piece[word.len()..]);
+    }
+    if let Some((end, _)) = gist.char_indices().nth(LONGEST) {
+        gist.truncate(end);
+    }
+    gist
+}
+
+/// May it be within an address or an id?
+fn is_of_word(c: char) -> bool {
+    c.is_alphanumeric() || "@.:-_+".contains(c)
+}
+
+/// Would the word be another one for the next message?
+fn differs(word: &str, mailbox: &str) -> bool {
+    let has = |is: fn(&char) -> bool| word.chars().any(|c| is(&c));
+    let is_number = !word.is_empty() && word.chars().all(|c| c.is_ascii_digit());
+    let is_mixed = has(char::is_ascii_digit) && has(char::is_ascii_alphabetic);
+    word.contains('@')
+        || word.len() > 2 && word.eq_ignore_ascii_case(mailbox)
+        || word.parse::<IpAddr>().is_ok()
+        || is_number && word.len() >= LONG_NUMBER
+        || is_mixed && word.len() >= LONG_WORD
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answers_that_mean_the_same_become_one() {
+        for (answer, expected) in [
+            ("smtp;250 2.0.0 OK: queued as 4X1Yz25kQSz9rxj", "250 2.0.0 OK: queued as *"),
+            ("smtp;550 5.1.1 <ann@example.com>: User ann unknown", "550 5.1.1 <*>: User * unknown"),
+            (
+                "smtp;421 4.7.0 [TSS04] Messages from 192.0.2.1 temporarily deferred",
+                "421 4.7.0 [TSS04] Messages from * temporarily deferred",
+            ),
+            (
+                "smtp;550-5.7.1 [2001:db8::7] Our system (S3140). 550 5.7.1 \
+                 https://support.example/mail/?p=Unsolicited d9443c01a7336-1f4b2e.12 - gsmtp",
+                "550-5.7.1 [*] Our system (S3140). 550 5.7.1 \
+                 https://support.example/mail/?p=Unsolicited * - gsmtp",
+            ),
+            ("x-pmta;timed out while connecting", "x-pmta;timed out while connecting"),
+            ("smtp;451 try again, session 1234567.", "451 try again, session *."),
+            ("", ""),
+        ] {
+            assert_eq!(gist(answer, "Ann@example.com"), expected);
+        }
+    }
+
+    #[test]
+    fn long_answers_are_cut() {
+        assert_eq!(gist(&"ü ".repeat(LONGEST), "").chars().count(), LONGEST);
+    }
+}

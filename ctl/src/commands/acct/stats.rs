@@ -1,0 +1,400 @@
+//! `acct stats`: what accounting files hold, added up by one column or several.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+
+use convoy_proto::format::percent;
+use serde_json::{Value, json};
+
+use super::csv_reader::{self, Column, Gaps, Row};
+use super::normalize_reply::gist;
+use crate::cli::{By, Stats};
+use crate::commands::Done;
+use crate::error::Error;
+use crate::moment::second;
+use crate::output::{Answer, Output};
+use crate::table::{Align, Table};
+
+/// Lines that are counted apart. What comes after so many is added up in one.
+const MOST: usize = 100_000;
+/// Its name.
+const OTHERS: &str = "(others)";
+/// Stands between the names of a line that is counted by several columns. No text has it.
+const SEPARATOR: &str = "\u{1f}";
+
+/// What was counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Tally {
+    delivered: u64,
+    bounced: u64,
+    /// Attempts that failed for now.
+    deferred: u64,
+    /// Bounces that came back by mail.
+    later: u64,
+    complaints: u64,
+    /// From reception to delivery, in all, and of how many that is known.
+    seconds: u64,
+    timed: u64,
+}
+
+impl Tally {
+    fn count(&mut self, row: &Row<'_>) {
+        match &*row.get(Column::Kind) {
+            "d" => {
+                self.delivered += 1;
+                if let Some(seconds) = waited(&row.get(Column::Queued), &row.get(Column::Logged)) {
+                    self.seconds += seconds;
+                    self.timed += 1;
+                }
+            }
+            "b" => self.bounced += 1,
+            "t" => self.deferred += 1,
+            "rb" => self.later += 1,
+            "f" => self.complaints += 1,
+            _ => {}
+        }
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.delivered += other.delivered;
+        self.bounced += other.bounced;
+        self.deferred += other.deferred;
+        self.later += other.later;
+        self.complaints += other.complaints;
+        self.seconds += other.seconds;
+        self.timed += other.timed;
+    }
+
+    /// Rows of all kinds that are shown.
+    const fn rows(&self) -> u64 {
+        self.delivered + self.bounced + self.deferred + self.later + self.complaints
+    }
+}
+
+/// Seconds between two times of an accounting file.
+fn waited(from: &str, to: &str) -> Option<u64> {
+    // Most mail is logged in the second in which it came.
+    if from == to && !from.is_empty() {
+        return Some(0);
+    }
+    u64::try_from(second(to)?.checked_sub(second(from)?)?).ok()
+}
+
+/// Lines by their names.
+struct Counted {
+    /// What they are counted by.
+    by: Vec<By>,
+    lines: HashMap<String, Tally>,
+    /// Of `by`, those whose column no file had so far.
+    unnamed: Vec<By>,
+}
+
+impl Counted {
+    fn new(by: &[By]) -> Self {
+        let mut by = by.to_vec();
+        // Answers are long: they stand behind all others.
+        by.sort_by_key(|by| *by == By::Answer);
+        Self { unnamed: by.clone(), by, lines: HashMap::new() }
+    }
+
+    fn count(&mut self, row: &Row<'_>) {
+        self.unnamed.retain(|by| !row.has(column(*by)));
+        // Of receptions, of queues and of notices there is nothing to tell.
+        if !matches!(&*row.get(Column::Kind), "d" | "b" | "t" | "rb" | "f") {
+            return;
+        }
+        let key = match &self.by[..] {
+            [by] => key(row, *by),
+            several => {
+                let names: Vec<_> = several.iter().map(|by| key(row, *by)).collect();
+                names.join(SEPARATOR).into()
+            }
+        };
+        if let Some(tally) = self.lines.get_mut(&*key) {
+            tally.count(row);
+        } else {
+            let others = || vec![OTHERS; self.by.len()].join(SEPARATOR);
+            let name = if self.lines.len() < MOST { key.into_owned() } else { others() };
+            self.lines.entry(name).or_default().count(row);
+        }
+    }
+}
+
+/// The column that says what a row belongs to.
+const fn column(by: By) -> Column {
+    match by {
+        By::Domain => Column::Rcpt,
+        By::Vmta => Column::Vmta,
+        By::Job => Column::Job,
+        By::Queue => Column::Queue,
+        By::Category => Column::Category,
+        By::Status => Column::Status,
+        By::Answer => Column::Answer,
+        By::Source => Column::SourceIp,
+        By::Tls => Column::Tls,
+        By::Day | By::Hour => Column::Logged,
+    }
+}
+
+/// What a row belongs to.
+fn key<'a>(row: &'a Row<'_>, by: By) -> Cow<'a, str> {
+    let value = row.get(column(by));
+    match by {
+        By::Domain => {
+            value.rsplit_once('@').map_or("", |(_, domain)| domain).to_ascii_lowercase().into()
+        }
+        By::Answer => gist(&value, &row.get(Column::Rcpt)).into(),
+        By::Day => beginning(&value, "2026-01-31".len()).into(),
+        By::Hour => beginning(&value, "2026-01-31 14".len()).into(),
+        By::Vmta | By::Job | By::Queue | By::Category | By::Status | By::Source | By::Tls => value,
+    }
+}
+
+fn beginning(time: &str, length: usize) -> String {
+    let time = csv_reader::date(time);
+    time.get(..length).unwrap_or(&time).to_owned()
+}
+
+pub(crate) fn stats(output: &Output, options: &Stats) -> Done {
+    let (answer, gaps) = count(options)?;
+    match gaps.fault() {
+        None => Ok(output.answer(&answer)?),
+        Some(fault) => Err(output.found(&answer, &fault)),
+    }
+}
+
+fn count(options: &Stats) -> Result<(Answer, Gaps), Error> {
+    let mut counted = Counted::new(&options.by);
+    let gaps = csv_reader::read(&options.which, |row| {
+        counted.count(row);
+        Ok(true)
+    })?;
+    if let Some(by) = counted.unnamed.first()
+        && !counted.lines.is_empty()
+    {
+        let name = column(*by).name();
+        return Err(Error::Local(format!(
+            "these files have no column {name}: add it to record-fields of their <acct-file>"
+        )));
+    }
+    Ok((render(counted, options.maxitems), gaps))
+}
+
+fn render(counted: Counted, most: usize) -> Answer {
+    let Counted { by, lines, .. } = counted;
+    let mut lines: Vec<(String, Tally)> = lines.into_iter().collect();
+    let mut total = Tally::default();
+    lines.iter().for_each(|(_, tally)| total.add(tally));
+    let by_time = matches!(by.first(), Some(By::Day | By::Hour));
+    lines.sort_by(|(a, one), (b, two)| match by_time {
+        true => a.cmp(b),
+        false => two.rows().cmp(&one.rows()).then_with(|| a.cmp(b)),
+    });
+    let all = lines.len();
+    match most {
+        0 => {}
+        most if by_time => drop(lines.drain(..all.saturating_sub(most))),
+        most => lines.truncate(most),
+    }
+    let titles: Vec<&str> = by.iter().map(|by| title(*by)).collect();
+    let headings: Vec<_> = titles.iter().map(|title| (*title, Align::Left)).collect();
+    let mut table = Table::new(&around(&by, &headings, &FIGURES.map(|name| (name, Align::Right))));
+    for (name, tally) in &lines {
+        let shown = |name: &str| match name.is_empty() {
+            true => "(none)".to_owned(),
+            false => name.to_owned(),
+        };
+        let names: Vec<String> = name.split(SEPARATOR).map(shown).collect();
+        table.cells(&around(&by, &names, &figures(tally)));
+    }
+    let mut names = vec!["total".to_owned()];
+    names.resize(by.len(), String::new());
+    table.cells(&around(&by, &names, &figures(&total)));
+    let text = format!("{}{} of {all} lines shown.\n", table.text(), lines.len());
+    let line = |(name, tally): &(String, Tally)| {
+        let mut line = data(&name.replace(SEPARATOR, ", "), tally);
+        for (title, name) in titles.iter().zip(name.split(SEPARATOR)) {
+            line[*title] = Value::from(name);
+        }
+        line
+    };
+    let data = json!({
+        "by": titles.join(","),
+        "line": lines.iter().map(line).collect::<Vec<_>>(),
+        "all": data("total", &total),
+        "shown": lines.len(),
+        "total": all,
+    });
+    Answer::data(text, data)
+}
+
+/// Headings of what is counted.
+const FIGURES: [&str; 8] = [
+    "delivered",
+    "bounced",
+    "bounced %",
+    "deferred",
+    "later",
+    "complaints",
+    "complaints %",
+    "secs",
+];
+
+/// A row of the table: names stand before the figures, and answers behind them.
+fn around<T: Clone>(by: &[By], names: &[T], figures: &[T]) -> Vec<T> {
+    let answers = by.iter().filter(|by| **by == By::Answer).count();
+    let (before, behind) = names.split_at(names.len().saturating_sub(answers));
+    [before, figures, behind].concat()
+}
+
+const fn title(by: By) -> &'static str {
+    match by {
+        By::Domain => "domain",
+        By::Vmta => "vmta",
+        By::Job => "job",
+        By::Queue => "queue",
+        By::Category => "category",
+        By::Status => "status",
+        By::Answer => "answer",
+        By::Source => "source",
+        By::Tls => "tls",
+        By::Day => "day",
+        By::Hour => "hour",
+    }
+}
+
+fn figures(tally: &Tally) -> [String; FIGURES.len()] {
+    [
+        tally.delivered.to_string(),
+        tally.bounced.to_string(),
+        percent(tally.bounced, tally.delivered + tally.bounced),
+        tally.deferred.to_string(),
+        tally.later.to_string(),
+        tally.complaints.to_string(),
+        hundredths(tally.complaints, tally.delivered),
+        tally.seconds.checked_div(tally.timed).map(|s| s.to_string()).unwrap_or_default(),
+    ]
+}
+
+/// A percentage that is finer than others: providers begin to refuse mail at 0.3 % of complaints. Empty
+/// where nothing was delivered.
+fn hundredths(part: u64, whole: u64) -> String {
+    let rate = (part * 10_000).checked_div(whole);
+    rate.map(|rate| format!("{}.{:02}", rate / 100, rate % 100)).unwrap_or_default()
+}
+
+fn data(name: &str, tally: &Tally) -> Value {
+    json!({
+        "name": name,
+        "delivered": tally.delivered,
+        "bounced": tally.bounced,
+        "deferred": tally.deferred,
+        "bouncedLater": tally.later,
+        "complaints": tally.complaints,
+        "secondsQueued": tally.seconds.checked_div(tally.timed),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::Which;
+    use crate::output::{human, machine};
+
+    const FILE: &str = "\
+type,timeLogged,timeQueued,rcpt,bounceCat,dsnDiag
+d,2026-01-31 10:00:00+0000,2026-01-31 10:00:00+0000,a@Yahoo.com,,smtp;250 ok
+d,2026-01-31 11:00:30+0100,2026-01-31 10:00:00+0000,b@yahoo.com,,smtp;250 ok
+b,2026-01-31 11:00:00+0000,2026-01-31 10:00:00+0000,c@yahoo.com,spam-related,smtp;554 spam
+f,2026-02-01 11:00:00+0000,,a@yahoo.com,,
+t,2026-01-31 10:00:00+0000,2026-01-31 10:00:00+0000,d@gmail.com,,smtp;421 busy
+r,2026-01-31 10:00:00+0000,,d@gmail.com,,
+";
+
+    fn counted(by: &[By], test: &str) -> Result<Answer, Error> {
+        let name = format!("mtactl-stats-{}-{test}", std::process::id());
+        let path = std::env::temp_dir().join(name);
+        std::fs::write(&path, FILE).unwrap();
+        let which = Which { files: vec![path.clone()], ..Which::default() };
+        let options = Stats { which, by: by.to_vec(), maxitems: 1 };
+        let answer = count(&options);
+        std::fs::remove_file(&path).unwrap();
+        answer.map(|(answer, _)| answer)
+    }
+
+    #[test]
+    fn rows_are_added_up_by_domain() {
+        let expected = "\
+domain     delivered  bounced  bounced %  deferred  later  complaints  complaints %  secs
+yahoo.com          2        1       33.3         0      0           1         50.00    15
+total              2        1       33.3         1      0           1         50.00    15
+1 of 2 lines shown.
+";
+        let answer = counted(&[By::Domain], "domain").unwrap();
+        assert_eq!(human(&answer), expected);
+        let json: Value = serde_json::from_str(&machine(&answer)).unwrap();
+        assert_eq!(json["data"]["line"][0]["complaints"], 1);
+        assert_eq!(json["data"]["all"]["deferred"], 1);
+    }
+
+    #[test]
+    fn several_columns_count_together_and_answers_come_last() {
+        let expected = "\
+domain     delivered  bounced  bounced %  deferred  later  complaints  complaints %  secs  answer
+yahoo.com          2        0        0.0         0      0           0          0.00    15  250 ok
+total              2        1       33.3         1      0           1         50.00    15
+1 of 4 lines shown.
+";
+        let answer = counted(&[By::Answer, By::Domain], "several").unwrap();
+        assert_eq!(human(&answer), expected);
+        assert_eq!(answer.data["by"], "domain,answer");
+        let line = &answer.data["line"][0];
+        assert_eq!((&line["domain"], &line["answer"]), (&json!("yahoo.com"), &json!("250 ok")));
+        assert_eq!(line["name"], "yahoo.com, 250 ok");
+    }
+
+    #[test]
+    fn a_few_complaints_of_many_messages_are_seen() {
+        for (part, whole, expected) in [(3, 1000, "0.30"), (1, 3000, "0.03"), (2, 0, "")] {
+            assert_eq!(hundredths(part, whole), expected);
+        }
+    }
+
+    #[test]
+    fn other_columns_count_too_if_the_files_have_them() {
+        let names = |by, test: &str| {
+            let data = counted(&[by], test).unwrap().data;
+            data["line"][0]["name"].as_str().unwrap().to_owned()
+        };
+        assert_eq!(names(By::Day, "day"), "2026-02-01");
+        assert_eq!(names(By::Hour, "hour"), "2026-02-01 11");
+        assert_eq!(names(By::Category, "category"), "");
+        let refused = counted(&[By::Domain, By::Vmta], "vmta").unwrap_err().to_string();
+        assert!(refused.contains("no column vmta"), "{refused}");
+    }
+
+    #[test]
+    fn a_time_in_seconds_belongs_to_its_day_and_hour() {
+        for (time, length, expected) in [
+            ("2026-01-31 14:30:00+0100", 10, "2026-01-31"),
+            ("1768046400", 10, "2026-01-10"),
+            ("1768046400", 13, "2026-01-10 12"),
+            ("", 10, ""),
+        ] {
+            assert_eq!(beginning(time, length), expected);
+        }
+    }
+
+    #[test]
+    fn times_have_their_zones() {
+        for (from, to, expected) in [
+            ("2026-01-31 10:00:00+0000", "2026-01-31 12:00:05+0200", Some(5)),
+            ("1768046400", "1768046401", Some(1)),
+            ("1768046401", "1768046400", None),
+            ("", "2026-01-31 12:00:05+0200", None),
+            ("", "", None),
+        ] {
+            assert_eq!(waited(from, to), expected, "{from} {to}");
+        }
+    }
+}

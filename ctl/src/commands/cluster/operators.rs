@@ -1,0 +1,177 @@
+//! `cluster operator`: credentials of operators elsewhere.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum};
+use convoy_proto::admin as proto;
+use serde_json::{Value, json};
+
+use super::millis;
+use crate::client::Client;
+use crate::commands::Done;
+use crate::error::Error;
+use crate::format::{parse_duration, plain, time, time_zoned};
+use crate::output::{Answer, Output};
+use crate::table::{Align, Table};
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  mtactl cluster operator anna --role admin > anna.pem
+  mtactl cluster operator grafana --role monitor --ttl 365d > grafana.pem
+  mtactl cluster operator list
+  mtactl cluster operator revoke anna
+
+What is printed holds a private key: keep the file to yourself (chmod 600). Then, elsewhere:
+  mtactl --node mx1.example.com:2526 --credentials anna.pem status";
+
+/// What to do with credentials.
+#[derive(Args, Debug)]
+#[command(subcommand_negates_reqs = true, args_conflicts_with_subcommands = true)]
+pub(crate) struct Operator {
+    #[command(subcommand)]
+    what: Option<What>,
+    /// Who they are for
+    #[arg(required = true)]
+    name: Option<String>,
+    /// What they allow
+    #[arg(long, required = true)]
+    role: Option<Role>,
+    /// How long they are good
+    #[arg(long, value_name = "TIME", default_value = "90d", value_parser = parse_duration)]
+    ttl: Duration,
+}
+
+#[derive(Debug, Subcommand)]
+enum What {
+    /// Show credentials that were made and have not expired
+    #[command(after_help = "Examples:\n  mtactl cluster operator list")]
+    List,
+    /// Take credentials back, at once and on all nodes
+    #[command(after_help = "Examples:\n  mtactl cluster operator revoke anna\n  mtactl cluster \
+                            operator revoke --serial 3fa2…")]
+    #[group(required = true, multiple = false)]
+    Revoke(Revoke),
+}
+
+#[derive(Args, Debug)]
+#[group(required = true, multiple = false)]
+struct Revoke {
+    /// All credentials of this operator
+    name: Option<String>,
+    /// One of them, as `list` shows it
+    #[arg(long, value_name = "HEX")]
+    serial: Option<String>,
+}
+
+/// What an operator may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Role {
+    /// Look at everything
+    Monitor,
+    /// Also change queues, jobs and messages, reload and rotate
+    Operator,
+    /// Everything
+    Admin,
+}
+
+impl From<Role> for proto::Role {
+    fn from(role: Role) -> Self {
+        match role {
+            Role::Monitor => Self::Monitor,
+            Role::Operator => Self::Operator,
+            Role::Admin => Self::Admin,
+        }
+    }
+}
+
+/// Does what the command line says.
+pub(crate) async fn run(client: Client, output: &Output, what: Operator) -> Done {
+    match what {
+        Operator { what: Some(What::List), .. } => list(client, output).await,
+        Operator { what: Some(What::Revoke(which)), .. } => revoke(client, output, which).await,
+        Operator { what: None, name: Some(name), role: Some(role), ttl } => {
+            make(client, output, name, role, ttl).await
+        }
+        // The command line asks for both.
+        Operator { what: None, .. } => Err(Error::Local("say who, and --role".to_owned())),
+    }
+}
+
+async fn make(
+    mut client: Client,
+    output: &Output,
+    name: String,
+    role: Role,
+    ttl: Duration,
+) -> Done {
+    let role = proto::Role::from(role).into();
+    let request = proto::ClusterOperatorRequest { name, role, ttl_ms: millis(ttl) };
+    let reply = client.cluster_operator(request).await?.into_inner();
+    let expires = time_zoned(reply.expires_ms);
+    let data = json!({"credentials": reply.credentials, "expires": expires});
+    Ok(output.answer(&Answer::data(reply.credentials, data))?)
+}
+
+async fn list(mut client: Client, output: &Output) -> Done {
+    let reply = client.operator_list(proto::OperatorListRequest {}).await?.into_inner();
+    Ok(output.answer(&listed(&reply.passes))?)
+}
+
+fn listed(passes: &[proto::OperatorPass]) -> Answer {
+    let columns = ["operator", "role", "made", "good until", "serial"];
+    let mut table = Table::new(&columns.map(|title| (title, Align::Left)));
+    for pass in passes {
+        let until = match pass.revoked_ms {
+            0 => time(pass.expires_ms),
+            at => format!("revoked {}", time(at)),
+        };
+        let made = time(pass.made_ms);
+        table.row([plain(&pass.name), plain(&pass.role), made, until, plain(&pass.serial)]);
+    }
+    let one = |pass: &proto::OperatorPass| {
+        json!({
+            "name": pass.name,
+            "role": pass.role,
+            "serial": pass.serial,
+            "made": time_zoned(pass.made_ms),
+            "expires": time_zoned(pass.expires_ms),
+            "revoked": if pass.revoked_ms == 0 { Value::Null } else { time_zoned(pass.revoked_ms).into() },
+        })
+    };
+    let data = json!({"operator": passes.iter().map(one).collect::<Vec<_>>()});
+    Answer::data(table.text(), data)
+}
+
+async fn revoke(mut client: Client, output: &Output, which: Revoke) -> Done {
+    let request = proto::OperatorRevokeRequest {
+        name: which.name.unwrap_or_default(),
+        serial: which.serial.unwrap_or_default(),
+    };
+    let reply = client.operator_revoke(request).await?.into_inner();
+    Ok(output.answer(&Answer {
+        text: String::new(),
+        data: json!({"revoked": reply.revoked}),
+        message: format!("{} credential(s) revoked.", reply.revoked),
+    })?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_that_were_taken_back_say_so() {
+        let pass = |name: &str, revoked_ms| proto::OperatorPass {
+            serial: "3fa2".into(),
+            name: name.into(),
+            role: "admin".into(),
+            made_ms: 1,
+            expires_ms: 2,
+            revoked_ms,
+        };
+        let answer = listed(&[pass("anna", 0), pass("ben", 1_000_000)]);
+        let lines: Vec<&str> = answer.text.lines().collect();
+        assert!(lines[1].starts_with("anna") && !lines[1].contains("revoked"), "{}", answer.text);
+        assert!(lines[2].starts_with("ben") && lines[2].contains("revoked"), "{}", answer.text);
+        assert!(answer.data["operator"][0]["revoked"].is_null());
+    }
+}

@@ -1,0 +1,133 @@
+//! `cluster upgrade`: what the members run, and the last step of an upgrade.
+
+use convoy_proto::admin as proto;
+use convoy_proto::admin::{ClusterStatusReply, ClusterUpgradeReply, UpgradeMember};
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::commands::Done;
+use crate::format::plain;
+use crate::output::{Answer, Output};
+use crate::table::{Align, Table};
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  mtactl cluster upgrade
+  mtactl cluster upgrade --finish --dry-run
+  mtactl --json cluster upgrade --finish
+
+A node reads a range of formats of what is stored and sent, and the cluster writes one of them, its
+level. New programs go on writing the old format until the upgrade is finished: up to then every
+node may go back to its old program. --finish raises the level to the newest format that any member
+reads, when all of them read it; programs that do not cannot come back after that. It is refused
+while a member is too old or not reached.";
+
+/// Shows what the members run; with `finish`, raises the level.
+pub(crate) async fn run(mut client: Client, output: &Output, finish: bool, dry_run: bool) -> Done {
+    let request = proto::ClusterUpgradeRequest { finish, dry_run };
+    let reply = client.cluster_upgrade(request).await?.into_inner();
+    let data = data(&reply);
+    if !finish {
+        let text = format!("{}\n{}\n", members(&reply.members), verdict(&reply));
+        return Ok(output.answer(&Answer::data(text, data))?);
+    }
+    let text = members(&reply.members);
+    if reply.objections.is_empty() {
+        return Ok(output.answer(&Answer { text, data, message: done(&reply, dry_run) })?);
+    }
+    let text = format!("{text}\n{}", objections(&reply));
+    let message = format!("Nothing was done: the level stays {}.", reply.level);
+    Err(output.found(&Answer::data(text, data), &message))
+}
+
+fn done(reply: &ClusterUpgradeReply, dry_run: bool) -> String {
+    let ClusterUpgradeReply { level, target, .. } = reply;
+    match (reply.raised, target > level) {
+        (true, _) => format!(
+            "The level is {level} now. Programs that do not read format {level} cannot come back."
+        ),
+        (false, true) if dry_run => {
+            format!("The level would be raised from {level} to {target}. Nothing was done.")
+        }
+        (false, _) => format!("Nothing to do: the level is {level}, the newest that is known."),
+    }
+}
+
+/// How far the upgrade is.
+fn verdict(reply: &ClusterUpgradeReply) -> String {
+    let ClusterUpgradeReply { level, target, .. } = reply;
+    if target <= level {
+        return format!("Level: {level}, the newest that the programs know.");
+    }
+    if reply.objections.is_empty() {
+        return format!(
+            "Level: {level}. All members read format {target}: `mtactl cluster upgrade --finish` \
+             raises it."
+        );
+    }
+    let objections = objections(reply);
+    format!("Level: {level}. It cannot be raised to {target} yet:\n{}", objections.trim_end())
+}
+
+fn objections(reply: &ClusterUpgradeReply) -> String {
+    reply.objections.iter().map(|objection| format!("{}\n", plain(objection))).collect()
+}
+
+fn members(members: &[UpgradeMember]) -> String {
+    let mut table = Table::new(&[
+        ("node", Align::Left),
+        ("name", Align::Left),
+        ("version", Align::Left),
+        ("formats", Align::Left),
+        ("reachable", Align::Left),
+    ]);
+    for member in members {
+        table.row([
+            format!("n{}", member.node),
+            member.name.clone(),
+            member.version.clone(),
+            formats(member.oldest_format, member.newest_format),
+            if member.reachable { "yes".to_owned() } else { format!("no: {}", member.unreachable) },
+        ]);
+    }
+    table.text()
+}
+
+fn formats(oldest: u32, newest: u32) -> String {
+    if oldest == newest { newest.to_string() } else { format!("{oldest} to {newest}") }
+}
+
+fn data(reply: &ClusterUpgradeReply) -> Value {
+    let member = |m: &UpgradeMember| {
+        json!({
+            "node": m.node, "name": m.name, "version": m.version,
+            "oldestFormat": m.oldest_format, "newestFormat": m.newest_format,
+            "reachable": m.reachable, "unreachable": m.unreachable,
+        })
+    };
+    json!({
+        "level": reply.level,
+        "target": reply.target,
+        "raised": reply.raised,
+        "objections": reply.objections,
+        "member": reply.members.iter().map(member).collect::<Vec<_>>(),
+    })
+}
+
+/// The line of `cluster status` about the level.
+pub(crate) fn line(status: &ClusterStatusReply) -> String {
+    let level = status.level.max(1);
+    let newest = status.members.iter().map(|member| member.level).max().unwrap_or(level);
+    if newest <= level {
+        return format!("Level: {level}");
+    }
+    let behind = status.members.iter().filter(|member| member.level < newest);
+    let behind: Vec<String> = behind.map(|member| format!("n{}", member.node)).collect();
+    if behind.is_empty() {
+        return format!("Level: {level}; all members read {newest}: see mtactl cluster upgrade");
+    }
+    let behind = behind.join(" ");
+    format!("Level: {level}; an upgrade to {newest} is under way, not yet on {behind}")
+}
+
+#[cfg(test)]
+mod tests;

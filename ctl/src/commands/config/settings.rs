@@ -1,0 +1,94 @@
+//! `show settings` and `show vmta-settings`.
+
+use convoy_proto::admin::{Setting, SettingsReply, SettingsRequest};
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::commands::{Done, split_queue};
+use crate::format::plain;
+use crate::output::{Answer, Output};
+
+pub(crate) async fn settings(mut client: Client, output: &Output, queue: &str) -> Done {
+    let (domain, vmta) = split_queue(queue);
+    let request = SettingsRequest { domain: domain.clone(), vmta };
+    let reply = client.settings(request).await?.into_inner();
+    Ok(output.answer(&render(&domain, &reply))?)
+}
+
+/// Those of a virtual MTA are the same for every domain.
+pub(crate) async fn of_vmta(mut client: Client, output: &Output, vmta: String) -> Done {
+    let request = SettingsRequest { domain: "*".to_owned(), vmta };
+    let reply = client.settings(request).await?.into_inner();
+    let mut text = String::new();
+    section(&mut text, "Virtual MTA Settings", &reply.vmta);
+    Ok(output.answer(&Answer::data(text, json!({"vmta": data(&reply.vmta)})))?)
+}
+
+/// `name value` per line as it could stand in a file, and where it is set as a comment.
+fn render(domain: &str, reply: &SettingsReply) -> Answer {
+    let mut text = String::new();
+    let (of, _) = split_queue(&reply.name);
+    // An older node does not say which queue it is.
+    if !of.is_empty() && !of.eq_ignore_ascii_case(domain) {
+        text =
+            format!("# Mail for {domain} is in the queue {}: its settings hold.\n\n", reply.name);
+    }
+    section(&mut text, "Virtual MTA Settings", &reply.vmta);
+    text.push('\n');
+    section(&mut text, "Queue Settings", &reply.queue);
+    let (vmta, queue) = (data(&reply.vmta), data(&reply.queue));
+    Answer::data(text, json!({"name": reply.name, "vmta": vmta, "queue": queue}))
+}
+
+fn data(settings: &[Setting]) -> Value {
+    let one = |s: &Setting| json!({"name": s.name, "value": s.value, "origin": s.origin});
+    settings.iter().map(one).collect()
+}
+
+fn section(text: &mut String, heading: &str, settings: &[Setting]) {
+    text.push_str(heading);
+    text.push('\n');
+    for setting in settings {
+        let value = if setting.value.is_empty() { "\"\"" } else { &setting.value };
+        let line = format!("{} {}", setting.name, plain(value));
+        let origin = match setting.origin.as_str() {
+            "" | "default" => String::new(),
+            origin => format!("  # {}", plain(origin)),
+        };
+        text.push_str(&format!("  {line}{origin}\n"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::{human, machine};
+
+    #[test]
+    fn settings_are_lines_that_could_stand_in_a_file() {
+        let setting = |name: &str, value: &str, origin: &str| Setting {
+            name: name.into(),
+            value: value.into(),
+            origin: origin.into(),
+        };
+        let reply = SettingsReply {
+            vmta: vec![setting("host-name", "", "default")],
+            queue: vec![setting("max-smtp-out", "20", "/etc/convoy/config:14")],
+            name: "big.rollup/v1".into(),
+        };
+        let expected = "\
+# Mail for a.example is in the queue big.rollup/v1: its settings hold.
+
+Virtual MTA Settings
+  host-name \"\"
+
+Queue Settings
+  max-smtp-out 20  # /etc/convoy/config:14
+";
+        let answer = render("a.example", &reply);
+        assert_eq!(human(&answer), expected);
+        assert!(human(&render("big.rollup", &reply)).starts_with("Virtual MTA Settings"));
+        let json: Value = serde_json::from_str(&machine(&answer)).unwrap();
+        assert_eq!(json["data"]["queue"][0]["value"], "20");
+    }
+}

@@ -1,0 +1,104 @@
+//! `check sources`: what receivers find out about the addresses that mail comes from.
+
+use clap::Args;
+use convoy_proto::admin::{CheckSourcesReply, CheckSourcesRequest, CheckedSource};
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::commands::Done;
+use crate::output::{Answer, Output};
+use crate::table::{Align, Table};
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  mtactl check sources
+  mtactl check sources customer1 --blocklist zen.spamhaus.org,bl.spamcop.net
+
+Large providers refuse mail from an address whose name in reverse DNS does not lead back to it.
+Names are looked up as the node does it, /etc/hosts included. Blocklists may want to know who asks
+often. It fails unless all addresses are good.";
+
+/// Options of `check sources`.
+#[derive(Args, Debug)]
+pub(crate) struct Sources {
+    /// Only the addresses of this virtual MTA
+    vmta: Option<String>,
+    /// Zones of blocklists to ask, separated by commas
+    #[arg(long = "blocklist", value_name = "ZONE", value_delimiter = ',')]
+    blocklists: Vec<String>,
+}
+
+pub(crate) async fn check(mut client: Client, output: &Output, options: Sources) -> Done {
+    let Sources { vmta, blocklists } = options;
+    let request = CheckSourcesRequest { vmta: vmta.unwrap_or_default(), blocklists };
+    let reply = client.check_sources(request).await?.into_inner();
+    let all = reply.sources.len();
+    let bad = reply.sources.iter().filter(|source| !source.faults.is_empty()).count();
+    let answer = render(&reply);
+    match (all, bad) {
+        (0, _) => {
+            let message = "No source address is configured: the system chooses.".to_owned();
+            Ok(output.answer(&Answer { text: String::new(), message, ..answer })?)
+        }
+        (_, 0) => Ok(output.answer(&answer)?),
+        (_, _) => {
+            let message = format!("receivers may refuse mail from {bad} of {all} addresses");
+            Err(output.found(&answer, &message))
+        }
+    }
+}
+
+fn render(reply: &CheckSourcesReply) -> Answer {
+    let mut table = Table::new(&[
+        ("address", Align::Left),
+        ("greets as", Align::Left),
+        ("vmta", Align::Left),
+        ("DNS", Align::Left),
+    ]);
+    for source in &reply.sources {
+        let CheckedSource { address, greeting, vmtas, faults, .. } = source;
+        let said = if faults.is_empty() { "good".to_owned() } else { faults.join("; ") };
+        table.row([address.clone(), greeting.clone(), vmtas.join(", "), said]);
+    }
+    let sources: Vec<Value> = reply.sources.iter().map(data).collect();
+    Answer::data(table.text(), json!({"source": sources}))
+}
+
+fn data(source: &CheckedSource) -> Value {
+    json!({
+        "address": source.address,
+        "greeting": source.greeting,
+        "vmta": source.vmtas,
+        "name": source.names,
+        "fault": source.faults,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::human;
+
+    #[test]
+    fn addresses_are_a_table_with_what_is_wrong() {
+        let good = CheckedSource {
+            address: "192.0.2.1".to_owned(),
+            greeting: "a.example".to_owned(),
+            vmtas: vec!["v1".to_owned(), "v2".to_owned()],
+            names: vec!["a.example".to_owned()],
+            faults: Vec::new(),
+        };
+        let bad = CheckedSource {
+            address: "192.0.2.2".to_owned(),
+            faults: vec!["no name in reverse DNS".to_owned(), "listed by b.example".to_owned()],
+            ..good.clone()
+        };
+        let answer = render(&CheckSourcesReply { sources: vec![good, bad] });
+        let expected = "\
+address    greets as  vmta    DNS
+192.0.2.1  a.example  v1, v2  good
+192.0.2.2  a.example  v1, v2  no name in reverse DNS; listed by b.example
+";
+        assert_eq!(human(&answer), expected);
+        assert_eq!(answer.data["source"][1]["fault"][1], "listed by b.example");
+    }
+}

@@ -1,0 +1,125 @@
+//! `dkim`: the keys that sign mail, and their DNS records.
+
+use std::fmt::Write as _;
+
+use clap::Subcommand;
+use convoy_proto::admin::{DkimKey, DkimKeysReply, DkimKeysRequest};
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::commands::Done;
+use crate::error::Error;
+use crate::output::{Answer, Output};
+use crate::table::{Align, Table};
+
+/// Bytes of one text in a zone file (RFC 1035 3.3.14).
+const TEXT_MAX: usize = 255;
+
+/// What to do about DKIM.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Dkim {
+    /// Compare the DNS records of a domain's keys with the keys; fails when the first is not good
+    ///
+    /// The key that signs mail of the domain stands first. Records that are missing or wrong are
+    /// shown as they should be, for a zone file.
+    #[command(after_help = "Examples:\n  mtactl dkim check example.com\n  mtactl dkim check \
+                            example.com --vmta news-1")]
+    Check {
+        /// Domain of the author
+        domain: String,
+        /// Virtual MTA that sends the mail
+        #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
+        vmta: String,
+    },
+}
+
+pub(crate) async fn run(mut client: Client, output: &Output, what: Dkim) -> Done {
+    let Dkim::Check { domain, vmta } = what;
+    let request = DkimKeysRequest { domain: domain.clone(), vmta };
+    let reply = client.dkim_keys(request).await?.into_inner();
+    let Some(first) = reply.keys.first() else {
+        return Err(Error::Local(format!("no domain-key fits {domain}: its mail is not signed")));
+    };
+    let answer = render(&reply);
+    if first.faults.is_empty() {
+        return Ok(output.answer(&answer)?);
+    }
+    let message = format!("receivers cannot verify mail of {domain}");
+    Err(output.found(&answer, &message))
+}
+
+fn render(reply: &DkimKeysReply) -> Answer {
+    let mut table = Table::new(&[
+        ("record", Align::Left),
+        ("key", Align::Left),
+        ("file", Align::Left),
+        ("DNS", Align::Left),
+    ]);
+    for key in &reply.keys {
+        let said = if key.faults.is_empty() { "good".to_owned() } else { key.faults.join("; ") };
+        let kind = format!("{}, {} bits", key.algorithm, key.bits);
+        table.row([key.name.clone(), kind, key.file.clone(), said]);
+    }
+    let mut text = table.text();
+    for key in reply.keys.iter().filter(|key| !key.faults.is_empty()) {
+        write!(text, "\n{}\n", zone_line(key)).expect("writing to a string does not fail");
+    }
+    Answer::data(text, json!({"key": reply.keys.iter().map(data).collect::<Vec<_>>()}))
+}
+
+/// The record as a zone file has it.
+fn zone_line(key: &DkimKey) -> String {
+    let texts = key.record.as_bytes().chunks(TEXT_MAX);
+    let texts: Vec<_> =
+        texts.map(|text| format!("\"{}\"", String::from_utf8_lossy(text))).collect();
+    format!("{}. IN TXT ( {} )", key.name, texts.join(" "))
+}
+
+fn data(key: &DkimKey) -> Value {
+    json!({
+        "name": key.name,
+        "algorithm": key.algorithm,
+        "bits": key.bits,
+        "file": key.file,
+        "record": key.record,
+        "published": key.published,
+        "faults": key.faults,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::human;
+
+    #[test]
+    fn keys_are_a_table_and_records_that_are_not_good_are_shown() {
+        let good = DkimKey {
+            name: "s1._domainkey.a.example".to_owned(),
+            algorithm: "rsa-sha256".to_owned(),
+            bits: 2048,
+            file: "/k/s1".to_owned(),
+            record: "x".repeat(300),
+            published: vec!["x".repeat(300)],
+            faults: Vec::new(),
+        };
+        let bad = DkimKey {
+            name: "s2._domainkey.a.example".to_owned(),
+            faults: vec!["there is no such record".to_owned()],
+            ..good.clone()
+        };
+        let shown = human(&render(&DkimKeysReply { keys: vec![good, bad] }));
+        let expected = format!(
+            "\
+record                   key                    file   DNS
+s1._domainkey.a.example  rsa-sha256, 2048 bits  /k/s1  good
+s2._domainkey.a.example  rsa-sha256, 2048 bits  /k/s1  there is no such record
+
+s2._domainkey.a.example. IN TXT ( \"{}\" \"{}\" )
+",
+            "x".repeat(255),
+            "x".repeat(45)
+        );
+        assert_eq!(shown, expected);
+    }
+}

@@ -1,0 +1,210 @@
+//! `pause`, `resume`, `set queue` and `schedule`.
+
+use std::io::{self, IsTerminal as _, Write as _};
+
+use convoy_proto::admin::{
+    JobRequest, QueueRequest, QueueRow, QueuesRequest, ScheduleReply, ScheduleRequest,
+    SetQueueModeRequest, Sort, SwitchReply,
+};
+use serde_json::json;
+
+use super as queues;
+use super::{mode, shared_queue};
+use crate::cli::{Mode, Pause, Resume, Schedule, Set};
+use crate::client::Client;
+use crate::commands::Done;
+use crate::format::plain;
+use crate::missing;
+use crate::output::{Answer, Output};
+
+pub(crate) async fn pause(mut client: Client, output: &Output, what: Pause) -> Done {
+    let pattern = match what {
+        Pause::Queue { pattern } => pattern,
+        Pause::Job { id } => {
+            let reply = client.pause_job(JobRequest { id }).await?.into_inner();
+            return tell(output, &reply, "paused job.", "resume queue");
+        }
+    };
+    let reply = client.pause_queue(QueueRequest { pattern: pattern.clone() }).await?.into_inner();
+    tell(output, &reply, &done("Queue(s) paused.", &pattern), "resume queue")?;
+    shared_queue::point_to(&mut client, &pattern, "pause queue").await;
+    let others = QueuesRequest { running: true, ..QueuesRequest::default() };
+    name_others(&mut client, &pattern, "pause queue", "are not paused", others).await;
+    Ok(())
+}
+
+pub(crate) async fn resume(mut client: Client, output: &Output, what: Resume) -> Done {
+    let pattern = match what {
+        Resume::Queue { pattern } => pattern,
+        Resume::Job { id } => {
+            let reply = client.resume_job(JobRequest { id }).await?.into_inner();
+            return tell(output, &reply, "resumed job.", "resume queue");
+        }
+    };
+    let reply = client.resume_queue(QueueRequest { pattern: pattern.clone() }).await?.into_inner();
+    tell(output, &reply, &done("Queue(s) resumed.", &pattern), "resume queue")?;
+    shared_queue::point_to(&mut client, &pattern, "resume queue").await;
+    let others = QueuesRequest { paused: true, ..QueuesRequest::default() };
+    name_others(&mut client, &pattern, "resume queue", "are still paused", others).await;
+    Ok(())
+}
+
+pub(crate) async fn set(mut client: Client, output: &Output, what: Set) -> Done {
+    let Set::Queue { mode: chosen, pattern } = what;
+    let request = SetQueueModeRequest { pattern: pattern.clone(), mode: mode(chosen).into() };
+    let reply = client.set_queue_mode(request).await?.into_inner();
+    tell(output, &reply, &done("Queue mode set.", &pattern), "set queue --mode=normal")?;
+    let (command, left, other) = match chosen {
+        Mode::Normal => ("set queue --mode=normal", "are in back-off mode", Mode::Backoff),
+        Mode::Backoff => ("set queue --mode=backoff", "are in normal mode", Mode::Normal),
+    };
+    shared_queue::point_to(&mut client, &pattern, command).await;
+    let others = QueuesRequest { mode: mode(other).into(), ..QueuesRequest::default() };
+    name_others(&mut client, &pattern, command, left, others).await;
+    Ok(())
+}
+
+/// PowerMTA's words for it, and which queue was meant if only a domain was named.
+pub(crate) fn done(said: &str, pattern: &str) -> String {
+    match pattern.contains('/') {
+        true => said.to_owned(),
+        false => format!("{said} A domain alone means its queue {pattern}/{{default}}."),
+    }
+}
+
+/// Says on a terminal which queues the command did not reach since a domain alone means its queue
+/// `{default}`: `others` asks for them, `left` says how they are.
+pub(crate) async fn name_others(
+    client: &mut Client,
+    pattern: &str,
+    command: &str,
+    left: &str,
+    others: QueuesRequest,
+) {
+    if pattern.contains('/') || !io::stderr().is_terminal() {
+        return;
+    }
+    let request = QueuesRequest {
+        pattern: format!("{pattern}/*"),
+        sort: Sort::Recipients.into(),
+        max_items: 2,
+        ..others
+    };
+    // What was asked for is done, whether or not this can be told.
+    let Ok((rows, _)) = queues::ask(client, request).await else { return };
+    if let Some(hint) = hint(pattern, command, left, &rows) {
+        let _closed = writeln!(io::stderr(), "{hint}");
+    }
+}
+
+fn hint(pattern: &str, command: &str, left: &str, rows: &[QueueRow]) -> Option<String> {
+    let other = rows.iter().find(|row| !row.name.ends_with("/{default}"))?;
+    Some(format!(
+        "Other queues of {pattern} {left}, such as {}: mtactl {command} '{pattern}/*'",
+        plain(&other.name)
+    ))
+}
+
+/// A switch that had no effect since another pattern holds the queues is a failure.
+pub(crate) fn tell(output: &Output, reply: &SwitchReply, said: &str, remedy: &str) -> Done {
+    let answer = render(reply, said, remedy);
+    if reply.changed || reply.still_held_by.is_empty() {
+        return Ok(output.answer(&answer)?);
+    }
+    Err(output.found(&answer, "Nothing was changed: another pattern holds the queues."))
+}
+
+/// Says what was done, and by which patterns some queues are held all the same.
+fn render(reply: &SwitchReply, said: &str, remedy: &str) -> Answer {
+    let still = |pattern: &String| {
+        format!("Some are still held by {pattern}: mtactl {remedy} '{pattern}'\n")
+    };
+    let unchanged = if reply.changed { "" } else { " Nothing was changed: it was so already." };
+    Answer {
+        text: reply.still_held_by.iter().map(still).collect(),
+        data: json!({"changed": reply.changed, "stillHeldBy": reply.still_held_by}),
+        message: format!("{said}{unchanged}"),
+    }
+}
+
+pub(crate) async fn schedule(mut client: Client, output: &Output, options: Schedule) -> Done {
+    let Schedule { pattern, retry_recipients } = options;
+    let request = ScheduleRequest { pattern: pattern.clone(), retry_recipients };
+    let reply = client.schedule(request).await?.into_inner();
+    missing::told(output, scheduled(&reply), &reply.missing)?;
+    let command = scheduling(retry_recipients);
+    shared_queue::point_to(&mut client, &pattern, command).await;
+    let others = QueuesRequest::default();
+    name_others(&mut client, &pattern, command, "were not scheduled", others).await;
+    Ok(())
+}
+
+/// The command as it was given, for other queues.
+const fn scheduling(retry_recipients: bool) -> &'static str {
+    if retry_recipients { "schedule --retry-recipients" } else { "schedule" }
+}
+
+fn scheduled(reply: &ScheduleReply) -> Answer {
+    Answer {
+        text: String::new(),
+        data: json!({
+            "scheduled": reply.scheduled,
+            "matching": reply.matching,
+            "recipients": reply.recipients,
+            "missing": missing::data(&reply.missing),
+        }),
+        message: format!("{} of {} matching queues scheduled.", reply.scheduled, reply.matching),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::human;
+
+    #[test]
+    fn a_domain_alone_does_not_mean_all_of_its_queues() {
+        assert_eq!(done("Queue(s) resumed.", "a.com/*"), "Queue(s) resumed.");
+        assert_eq!(
+            done("Queue(s) resumed.", "a.com"),
+            "Queue(s) resumed. A domain alone means its queue a.com/{default}."
+        );
+        let row = |name: &str| QueueRow { name: name.into(), ..QueueRow::default() };
+        let rows = [row("a.com/{default}"), row("a.com/news")];
+        assert_eq!(hint("a.com", "resume queue", "are still paused", &rows[..1]), None);
+        assert_eq!(
+            hint("a.com", "resume queue", "are still paused", &rows).as_deref(),
+            Some(
+                "Other queues of a.com are still paused, such as a.com/news: mtactl resume queue \
+                 'a.com/*'"
+            )
+        );
+    }
+
+    #[test]
+    fn hints_keep_the_options_of_the_command() {
+        let rows = [QueueRow { name: "a.com/news".into(), ..QueueRow::default() }];
+        let hint = hint("a.com", scheduling(true), "were not scheduled", &rows).unwrap();
+        assert!(hint.ends_with(": mtactl schedule --retry-recipients 'a.com/*'"), "{hint}");
+    }
+
+    #[test]
+    fn what_was_done_is_said_as_in_powermta() {
+        let reply = |changed, still: &[&str]| SwitchReply {
+            changed,
+            still_held_by: still.iter().map(|s| (*s).to_owned()).collect(),
+        };
+        let said = |r: &SwitchReply| human(&render(r, "Queue(s) resumed.", "resume queue"));
+        assert_eq!(said(&reply(true, &[])), "Queue(s) resumed.\n");
+        assert_eq!(
+            said(&reply(true, &["*/*"])),
+            "Some are still held by */*: mtactl resume queue '*/*'\nQueue(s) resumed.\n"
+        );
+        assert_eq!(
+            said(&reply(false, &[])),
+            "Queue(s) resumed. Nothing was changed: it was so already.\n"
+        );
+        let reply = ScheduleReply { scheduled: 154, matching: 3888, ..ScheduleReply::default() };
+        assert_eq!(human(&scheduled(&reply)), "154 of 3888 matching queues scheduled.\n");
+    }
+}

@@ -1,0 +1,120 @@
+//! `show rates`: what becomes of recipients now.
+
+use std::time::Duration;
+
+use convoy_proto::admin as proto;
+use convoy_proto::admin::{Rate, RatesReply, RatesRequest};
+use serde_json::{Value, json};
+
+use super::why::of_all_vmtas;
+use crate::cli::{Rates, RatesBy};
+use crate::client::Client;
+use crate::commands::Done;
+use crate::format::duration;
+use crate::missing;
+use crate::output::{Answer, Output};
+use crate::table::{Align, Table};
+
+pub(crate) async fn rates(mut client: Client, output: &Output, options: Rates) -> Done {
+    let by = match options.by {
+        RatesBy::Domain => proto::RatesBy::Domain,
+        RatesBy::Vmta => proto::RatesBy::Vmta,
+        RatesBy::Queue => proto::RatesBy::Queue,
+    };
+    let pattern = options.pattern.map(of_all_vmtas).unwrap_or_default();
+    let request = RatesRequest { pattern, by: by.into(), max_items: options.maxitems };
+    let reply = client.rates(request).await?.into_inner();
+    Ok(output.answer(&render(options.by, &reply))?)
+}
+
+fn render(by: RatesBy, reply: &RatesReply) -> Answer {
+    let by = match by {
+        RatesBy::Domain => "domain",
+        RatesBy::Vmta => "vmta",
+        RatesBy::Queue => "queue",
+    };
+    let mut table = Table::new(&[
+        (by, Align::Left),
+        ("delivered", Align::Right),
+        ("deferred", Align::Right),
+        ("bounced", Align::Right),
+    ]);
+    let all = Rate { name: "total".to_owned(), ..reply.all.clone().unwrap_or_default() };
+    for rate in reply.rates.iter().chain([&all]) {
+        let counts = [rate.delivered, rate.deferred, rate.bounced];
+        let [delivered, deferred, bounced] = counts.map(|n| per_minute(n, reply.window_ms));
+        table.row([rate.name.clone(), delivered, deferred, bounced]);
+    }
+    let end = reply.end.clone().unwrap_or_default();
+    let window = duration(Duration::from_millis(reply.window_ms));
+    let footer = format!(
+        "{} of {} lines shown: recipients per minute, in the last {window}.\n",
+        end.shown, end.total
+    );
+    let rate = |rate: &Rate| data(rate, reply.window_ms);
+    let tree = json!({
+        "title": "rates",
+        "by": by,
+        "rate": reply.rates.iter().map(rate).collect::<Vec<_>>(),
+        "all": rate(&all),
+        "shown": end.shown,
+        "total": end.total,
+        "missing": missing::data(&end.missing),
+    });
+    Answer::data(table.text() + &footer + &missing::text(&end.missing), tree)
+}
+
+/// With one decimal, rounded.
+fn per_minute(count: u64, window_ms: u64) -> String {
+    let window_ms = u128::from(window_ms.max(1));
+    let tenths = (u128::from(count) * 600_000 + window_ms / 2) / window_ms;
+    format!("{}.{}", tenths / 10, tenths % 10)
+}
+
+fn data(rate: &Rate, window_ms: u64) -> Value {
+    let number =
+        |count| per_minute(count, window_ms).parse::<f64>().map_or(Value::Null, Value::from);
+    json!({
+        "name": rate.name,
+        "deliveredPerMin": number(rate.delivered),
+        "deferredPerMin": number(rate.deferred),
+        "bouncedPerMin": number(rate.bounced),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_proto::admin::{ListEnd, Missing};
+
+    use super::*;
+    use crate::output::human;
+
+    #[test]
+    fn rates_are_a_table_with_their_sum() {
+        let rate = |name: &str, delivered, deferred, bounced| Rate {
+            name: name.into(),
+            delivered,
+            deferred,
+            bounced,
+        };
+        let missing = vec![Missing { node: 3, reason: "connection refused".into() }];
+        let reply = RatesReply {
+            window_ms: 300_000,
+            all: Some(rate("", 6002, 25, 1)),
+            rates: vec![rate("yahoo.rollup", 6000, 24, 0), rate("a.example", 2, 1, 0)],
+            end: Some(ListEnd { shown: 2, total: 3, missing }),
+        };
+        let expected = "\
+domain        delivered  deferred  bounced
+yahoo.rollup     1200.0       4.8      0.0
+a.example           0.4       0.2      0.0
+total            1200.4       5.0      0.2
+2 of 3 lines shown: recipients per minute, in the last 5m.
+missing: n3: connection refused
+";
+        let answer = render(RatesBy::Domain, &reply);
+        assert_eq!(human(&answer), expected);
+        assert_eq!(answer.data["rate"][0]["deliveredPerMin"], 1200.0);
+        assert_eq!(answer.data["all"]["bouncedPerMin"], 0.2);
+    }
+}

@@ -1,0 +1,390 @@
+//! `list` and `delete`. Neither keeps the whole answer in memory.
+
+use std::collections::HashMap;
+use std::io::{self, IsTerminal, Write};
+
+use convoy_proto::admin::list_item::Item;
+use convoy_proto::admin::{
+    DeleteRequest, Filter as Conditions, ListAction, ListDone, ListRequest, ListRow,
+};
+use serde_json::{Value, json};
+
+use crate::cli::{Delete, Filter, List, Reroute};
+use crate::client::Client;
+use crate::commands::{Done, cut_short};
+use crate::error::Error;
+use crate::format::{kbytes, time, time_zoned};
+use crate::missing;
+use crate::output::{Answer, Items, Output};
+use crate::table::{Align, Table};
+
+/// Rows that share the widths of one table.
+const ROWS_PER_TABLE: usize = 1000;
+/// Queues that are named before a deletion.
+const QUEUES_SHOWN: usize = 20;
+
+fn conditions(filter: Filter, unknown: bool) -> Conditions {
+    let age_ms = filter.older_than.map_or(0, |age| age.as_millis());
+    Conditions {
+        queue: filter.queue.unwrap_or_default(),
+        orig: filter.orig.unwrap_or_default(),
+        rcpt: filter.rcpt.unwrap_or_default(),
+        job_id: filter.jobid.unwrap_or_default(),
+        env_id: filter.envid.unwrap_or_default(),
+        older_than_ms: u64::try_from(age_ms).unwrap_or(u64::MAX),
+        unknown,
+    }
+}
+
+const fn action(options: &List) -> ListAction {
+    match (options.hold, options.release, options.retry_now) {
+        (true, _, _) => ListAction::Hold,
+        (false, true, _) => ListAction::Release,
+        (false, false, true) => ListAction::ScheduleNow,
+        (false, false, false) => ListAction::Show,
+    }
+}
+
+pub(crate) async fn list(client: Client, output: &Output, options: List) -> Done {
+    let request = ListRequest {
+        max_items: options.maxitems,
+        action: action(&options).into(),
+        filter: Some(conditions(options.filter, options.unknown)),
+        vmta: String::new(),
+    };
+    show_or_change(client, output, request, options.unknown).await
+}
+
+pub(crate) async fn reroute(client: Client, output: &Output, options: Reroute) -> Done {
+    let request = ListRequest {
+        max_items: 0,
+        action: ListAction::Reroute.into(),
+        filter: Some(conditions(options.filter, false)),
+        vmta: options.to,
+    };
+    show_or_change(client, output, request, false).await
+}
+
+async fn show_or_change(
+    mut client: Client,
+    output: &Output,
+    request: ListRequest,
+    unknown: bool,
+) -> Done {
+    let action = request.action();
+    let mut items = client.list(request).await?.into_inner();
+    let mut rows = Rows::new(output, unknown);
+    loop {
+        match items.message().await?.and_then(|item| item.item) {
+            Some(Item::Row(_)) if action != ListAction::Show => {
+                return Err(Error::Local("nothing was done: the node is too old for this".into()));
+            }
+            Some(Item::Row(row)) => rows.add(row)?,
+            Some(Item::Done(done)) if action == ListAction::Show => return rows.end(&done),
+            Some(Item::Done(done)) => {
+                return missing::told(output, changed(action, &done), &done.missing);
+            }
+            Some(Item::Examined(_)) => {}
+            None => return Err(cut_short()),
+        }
+    }
+}
+
+/// Rows on their way out.
+struct Rows<'a> {
+    output: &'a Output,
+    /// Of the table that is printed next.
+    waiting: Vec<ListRow>,
+    /// For programs.
+    items: Items,
+    /// The table says which attempts are not known.
+    unknown: bool,
+}
+
+impl<'a> Rows<'a> {
+    const fn new(output: &'a Output, unknown: bool) -> Self {
+        Self { output, waiting: Vec::new(), items: output.items("recipient"), unknown }
+    }
+
+    fn add(&mut self, row: ListRow) -> io::Result<()> {
+        if self.output.is_for_programs() {
+            return self.output.raw(&self.items.next(&data(&row)));
+        }
+        self.waiting.push(row);
+        if self.waiting.len() < ROWS_PER_TABLE { Ok(()) } else { self.print() }
+    }
+
+    fn print(&mut self) -> io::Result<()> {
+        let rows = std::mem::take(&mut self.waiting);
+        self.output.raw(&if self.unknown { unknown_text(&rows) } else { text(&rows) })
+    }
+
+    fn end(mut self, done: &ListDone) -> Done {
+        if self.output.is_for_programs() {
+            let rest = json!({"shown": done.recipients, "more": done.more,
+                              "missing": missing::data(&done.missing)});
+            return Ok(self.output.raw(&self.items.end(&rest, None))?);
+        }
+        if done.recipients == 0 || !self.waiting.is_empty() {
+            self.print()?;
+        }
+        Ok(self.output.raw(&footer(done))?)
+    }
+}
+
+fn footer(done: &ListDone) -> String {
+    let more = if done.more { "; there are more, see --maxitems" } else { "" };
+    let gone = missing::text(&done.missing);
+    format!("{} recipient(s) shown{more}.\n{gone}", done.recipients)
+}
+
+fn changed(action: ListAction, done: &ListDone) -> Answer {
+    let what = match action {
+        ListAction::Unspecified | ListAction::Show => "shown",
+        ListAction::Hold => "held",
+        ListAction::Release => "released",
+        ListAction::ScheduleNow => "scheduled",
+        ListAction::Reroute => "rerouted",
+    };
+    let more = match done.in_work {
+        0 if done.more => "; there are more, see --maxitems".to_owned(),
+        0 => String::new(),
+        stay => format!("; {stay} stay, since they are being sent"),
+    };
+    Answer {
+        text: String::new(),
+        data: json!({"recipients": done.recipients, "more": done.more, "inWork": done.in_work,
+                     "missing": missing::data(&done.missing)}),
+        message: format!("{} recipient(s) {what}{more}.", done.recipients),
+    }
+}
+
+fn text(rows: &[ListRow]) -> String {
+    let mut table = Table::new(&[
+        ("message", Align::Left),
+        ("rcpt", Align::Left),
+        ("orig", Align::Left),
+        ("queue", Align::Left),
+        ("kbytes", Align::Right),
+        ("tries", Align::Right),
+        ("st", Align::Left),
+        ("next", Align::Left),
+        ("job-id", Align::Left),
+        ("last error", Align::Left),
+    ]);
+    let now_ms = u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0);
+    for row in rows {
+        table.row([
+            row.message.clone(),
+            row.rcpt.clone(),
+            row.orig.clone(),
+            row.queue.clone(),
+            kbytes(row.bytes),
+            row.attempts.to_string(),
+            if row.held { "P".to_owned() } else { String::new() },
+            next(row, now_ms),
+            row.job_id.clone(),
+            row.last_error.clone(),
+        ]);
+    }
+    table.text()
+}
+
+/// When a recipient is tried next. One that is due goes as soon as its queue does.
+fn next(row: &ListRow, now_ms: u64) -> String {
+    let is_due = (1..=now_ms).contains(&row.due_ms) && !row.held;
+    if is_due { "with its queue".to_owned() } else { time(row.due_ms) }
+}
+
+/// Attempts whose result is not known, and what comes of them.
+fn unknown_text(rows: &[ListRow]) -> String {
+    let mut table = Table::new(&[
+        ("message", Align::Left),
+        ("rcpt", Align::Left),
+        ("node", Align::Left),
+        ("term", Align::Right),
+        ("when", Align::Left),
+        ("next", Align::Left),
+        ("waits", Align::Left),
+    ]);
+    for row in rows {
+        let unknown = row.unknown.unwrap_or_default();
+        table.row([
+            row.message.clone(),
+            row.rcpt.clone(),
+            format!("n{}", unknown.node),
+            unknown.term.to_string(),
+            time(unknown.at_ms),
+            time(row.due_ms),
+            row.next.clone(),
+        ]);
+    }
+    table.text()
+}
+
+fn data(row: &ListRow) -> Value {
+    let unknown = row.unknown.map(|unknown| {
+        json!({"node": unknown.node, "term": unknown.term, "time": time_zoned(unknown.at_ms)})
+    });
+    json!({
+        "message": row.message,
+        "rcpt": row.rcpt,
+        "orig": row.orig,
+        "queue": row.queue,
+        "jobId": row.job_id,
+        "envId": row.env_id,
+        "received": time_zoned(row.received_ms),
+        "nextAttempt": time_zoned(row.due_ms),
+        "bytes": row.bytes,
+        "attempts": row.attempts,
+        "paused": row.held,
+        "lastError": row.last_error,
+        "unknown": unknown,
+        "waitingFor": row.next,
+    })
+}
+
+pub(crate) async fn delete(mut client: Client, output: &Output, options: Delete) -> Done {
+    if options.dry_run {
+        return would_delete(client, output, conditions(options.filter, false)).await;
+    }
+    let request = DeleteRequest {
+        filter: Some(conditions(options.filter, false)),
+        no_accounting: options.no_accounting,
+    };
+    let mut items = client.delete(request).await?.into_inner();
+    let watched = io::stderr().is_terminal();
+    while let Some(progress) = items.message().await? {
+        if watched {
+            let end = if progress.finished { "\n" } else { "" };
+            let _closed = write!(
+                io::stderr(),
+                "\r{} message(s) examined, {} recipient(s) deleted{end}",
+                progress.examined,
+                progress.deleted
+            );
+        }
+        if progress.finished {
+            let answer = Answer {
+                text: String::new(),
+                data: json!({"recipients": progress.deleted,
+                             "missing": missing::data(&progress.missing)}),
+                message: format!("{} recipient(s) deleted.", progress.deleted),
+            };
+            return missing::told(output, answer, &progress.missing);
+        }
+    }
+    Err(cut_short())
+}
+
+/// Counts what is meant. It is asked for as by `list`, so that no node takes it for an order.
+async fn would_delete(mut client: Client, output: &Output, filter: Conditions) -> Done {
+    let action = ListAction::Show.into();
+    let request = ListRequest { action, filter: Some(filter), ..ListRequest::default() };
+    let mut items = client.list(request).await?.into_inner();
+    let mut queues: HashMap<String, u64> = HashMap::new();
+    loop {
+        match items.message().await?.and_then(|item| item.item) {
+            Some(Item::Row(row)) => *queues.entry(row.queue).or_default() += 1,
+            Some(Item::Done(done)) => return Ok(output.answer(&doomed(queues, &done))?),
+            Some(Item::Examined(_)) => {}
+            None => return Err(cut_short()),
+        }
+    }
+}
+
+/// The queues that would lose most.
+fn doomed(queues: HashMap<String, u64>, done: &ListDone) -> Answer {
+    let all = queues.len();
+    let mut queues: Vec<(String, u64)> = queues.into_iter().collect();
+    queues.sort_by(|(a, one), (b, two)| two.cmp(one).then_with(|| a.cmp(b)));
+    queues.truncate(QUEUES_SHOWN);
+    let mut table = Table::new(&[("queue", Align::Left), ("#rcpt", Align::Right)]);
+    for (name, recipients) in &queues {
+        table.row([name.clone(), recipients.to_string()]);
+    }
+    let queue = |(name, recipients): &(String, u64)| json!({"name": name, "rcp": recipients});
+    Answer {
+        text: table.text() + &missing::text(&done.missing),
+        data: json!({"queue": queues.iter().map(queue).collect::<Vec<_>>(), "queues": all,
+                     "recipients": done.recipients, "missing": missing::data(&done.missing)}),
+        message: format!(
+            "{} recipient(s) of {all} queue(s) would be deleted. Nothing was done.",
+            done.recipients
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_proto::admin::UnknownAttempt;
+
+    use super::*;
+
+    fn row() -> ListRow {
+        ListRow {
+            message: "01K4".into(),
+            orig: "s@example.com".into(),
+            rcpt: "a@yahoo.com".into(),
+            queue: "yahoo.com/{default}".into(),
+            job_id: "spring".into(),
+            bytes: 1024,
+            attempts: 2,
+            held: true,
+            last_error: "421 busy".into(),
+            ..ListRow::default()
+        }
+    }
+
+    #[test]
+    fn recipients_are_a_table() {
+        let expected = "\
+message  rcpt         orig           queue                kbytes  tries  st  next  job-id  last error
+01K4     a@yahoo.com  s@example.com  yahoo.com/{default}     1.0      2  P         spring  421 busy
+";
+        assert_eq!(text(&[row()]), expected);
+        let due = ListRow { due_ms: 5000, held: false, ..row() };
+        assert_eq!(
+            [5000, 4999].map(|now_ms| next(&due, now_ms) == "with its queue"),
+            [true, false]
+        );
+        let done = |more| ListDone { recipients: 1, more, ..ListDone::default() };
+        assert_eq!(footer(&done(false)), "1 recipient(s) shown.\n");
+        assert_eq!(footer(&done(true)), "1 recipient(s) shown; there are more, see --maxitems.\n");
+    }
+
+    #[test]
+    fn unknown_attempts_are_told_with_their_sender() {
+        let unknown = Some(UnknownAttempt { node: 2, term: 7, at_ms: 0 });
+        let next = "for its next attempt".to_owned();
+        let row = ListRow { unknown, next, ..row() };
+        let expected = "\
+message  rcpt         node  term  when  next  waits
+01K4     a@yahoo.com  n2       7              for its next attempt
+";
+        assert_eq!(unknown_text(std::slice::from_ref(&row)), expected);
+        assert_eq!(data(&row)["unknown"]["node"], 2);
+    }
+
+    #[test]
+    fn what_would_be_deleted_is_told_by_queue() {
+        let queues = [("a.com/v", 1), ("b.com/v", 2)].map(|(name, count)| (name.to_owned(), count));
+        let done = ListDone { recipients: 3, ..ListDone::default() };
+        let answer = doomed(HashMap::from(queues), &done);
+        assert_eq!(answer.text, "queue    #rcpt\nb.com/v      2\na.com/v      1\n");
+        let said = "3 recipient(s) of 2 queue(s) would be deleted. Nothing was done.";
+        assert_eq!(answer.message, said);
+        assert_eq!(answer.data["queue"][0]["rcp"], 2);
+    }
+
+    #[test]
+    fn what_was_done_is_said() {
+        let done = ListDone { recipients: 5, more: true, ..ListDone::default() };
+        let answer = changed(ListAction::Hold, &done);
+        assert_eq!(answer.message, "5 recipient(s) held; there are more, see --maxitems.");
+        let done = ListDone { recipients: 5, in_work: 2, ..ListDone::default() };
+        let answer = changed(ListAction::Reroute, &done);
+        let said = "5 recipient(s) rerouted; 2 stay, since they are being sent.";
+        assert_eq!(answer.message, said);
+    }
+}

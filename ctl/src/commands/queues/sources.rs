@@ -1,0 +1,130 @@
+//! `disable source`, `enable source` and `show disabled sources`.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use convoy_proto::admin::{
+    DisableSourceRequest, DisabledSource, DisabledSourcesRequest, EnableSourceRequest,
+    QueuesRequest,
+};
+use serde_json::json;
+
+use super::pause::{done, name_others, tell};
+use super::shared_queue;
+use crate::cli::{Disable, Disabled, Enable};
+use crate::client::Client;
+use crate::commands::Done;
+use crate::format::{duration, time, time_zoned};
+use crate::output::{Answer, Output};
+use crate::table::{Align, Table};
+
+pub(crate) async fn disable(mut client: Client, output: &Output, what: Disable) -> Done {
+    let Disable::Source { reenable_after, ip, pattern } = what;
+    let ms = reenable_after.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+    let request = DisableSourceRequest {
+        source: ip.to_string(),
+        pattern: pattern.clone(),
+        reenable_after_ms: ms,
+    };
+    let reply = client.disable_source(request).await?.into_inner();
+    tell(output, &reply, &done("Source disabled.", &pattern), &enabling(ip))?;
+    point_on(&mut client, &pattern, &disabling(ip, reenable_after)).await;
+    Ok(())
+}
+
+pub(crate) async fn enable(mut client: Client, output: &Output, what: Enable) -> Done {
+    let Enable::Source { ip, pattern } = what;
+    let request = EnableSourceRequest { source: ip.to_string(), pattern: pattern.clone() };
+    let reply = client.enable_source(request).await?.into_inner();
+    tell(output, &reply, &done("Source enabled.", &pattern), &enabling(ip))?;
+    point_on(&mut client, &pattern, &enabling(ip)).await;
+    Ok(())
+}
+
+/// Says on a terminal which command reaches queues that the given one did not.
+async fn point_on(client: &mut Client, pattern: &str, command: &str) {
+    shared_queue::point_to(client, pattern, command).await;
+    name_others(client, pattern, command, "were not meant", QueuesRequest::default()).await;
+}
+
+/// The command as it was given, for other queues.
+fn disabling(ip: IpAddr, reenable_after: Option<Duration>) -> String {
+    match reenable_after {
+        None => format!("disable source {ip}"),
+        Some(time) => format!("disable source --reenable-after={} {ip}", duration(time)),
+    }
+}
+
+fn enabling(ip: IpAddr) -> String {
+    format!("enable source {ip}")
+}
+
+pub(crate) async fn show(mut client: Client, output: &Output, what: Disabled) -> Done {
+    let Disabled::Sources { pattern } = what;
+    let request = DisabledSourcesRequest { pattern: pattern.unwrap_or_default() };
+    let reply = client.disabled_sources(request).await?.into_inner();
+    Ok(output.answer(&render(&reply.sources))?)
+}
+
+fn render(sources: &[DisabledSource]) -> Answer {
+    let mut table = Table::new(&[
+        ("source", Align::Left),
+        ("queue", Align::Left),
+        ("since", Align::Left),
+        ("until", Align::Left),
+        ("reason", Align::Left),
+    ]);
+    for one in sources {
+        let until = if one.until_ms == 0 { "enabled".to_owned() } else { time(one.until_ms) };
+        let since = time(one.since_ms);
+        table.row([one.source.clone(), one.queues.clone(), since, until, one.reason.clone()]);
+    }
+    let data = |one: &DisabledSource| {
+        json!({
+            "source": one.source,
+            "queue": one.queues,
+            "since": time_zoned(one.since_ms),
+            "until": time_zoned(one.until_ms),
+            "reason": one.reason,
+        })
+    };
+    let lines: String = table.lines().into_iter().map(|line| line + "\n").collect();
+    let text = format!("{lines}{} disabled source(s).\n", sources.len());
+    let sources: Vec<_> = sources.iter().map(data).collect();
+    Answer::data(text, json!({"title": "disabled sources", "source": sources}))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::{human, machine};
+
+    #[test]
+    fn each_source_has_its_queue_and_its_reason() {
+        let source = DisabledSource {
+            source: "192.0.2.7".into(),
+            queues: "a.com/v".into(),
+            reason: "by administrator".into(),
+            ..DisabledSource::default()
+        };
+        let expected = "\
+source     queue    since  until    reason
+192.0.2.7  a.com/v         enabled  by administrator
+1 disabled source(s).
+";
+        assert_eq!(human(&render(std::slice::from_ref(&source))), expected);
+        assert!(human(&render(&[])).ends_with("0 disabled source(s).\n"));
+        assert!(machine(&render(&[source])).contains("192.0.2.7"));
+    }
+
+    #[test]
+    fn hints_keep_the_options_of_the_command() {
+        let ip = IpAddr::from([192, 0, 2, 7]);
+        for (after, expected) in [
+            (None, "disable source 192.0.2.7"),
+            (Some(5400), "disable source --reenable-after=90m 192.0.2.7"),
+        ] {
+            assert_eq!(disabling(ip, after.map(Duration::from_secs)), expected);
+        }
+    }
+}

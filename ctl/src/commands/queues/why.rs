@@ -1,0 +1,310 @@
+//! `why`: all that keeps mail of a queue from going, in one answer.
+
+use clap::Args;
+use convoy_proto::admin::{
+    DisabledSource, DisabledSourcesRequest, LimitRow, LimitState, LimitsReply, LimitsRequest,
+    ListEnd, QueueMode, QueueRow, QueuesRequest, Sort,
+};
+use convoy_proto::tree;
+use convoy_proto::wildcard::matches;
+use serde_json::{Value, json};
+
+use super as queues;
+use super::{limits, shared_queue};
+use crate::client::Client;
+use crate::commands::Done;
+use crate::error::Error;
+use crate::format::{plain, time, time_zoned};
+use crate::missing;
+use crate::output::{Answer, Output};
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  mtactl why yahoo.com
+  mtactl why yahoo.com/customer1
+  mtactl why '*/customer1' --maxitems 20
+
+For each queue: what its recipients wait for, the last error, back-off mode, source addresses that
+are disabled, limits that are used up, and what happened lately, each with the command that changes
+it. `mtactl show message ID` says the same of one message.";
+
+/// Options of `why`.
+#[derive(Args, Debug)]
+pub(crate) struct Why {
+    /// Which queues; without /VMTA, those of all virtual MTAs
+    #[arg(value_name = "DOMAIN[/VMTA]")]
+    pattern: String,
+    /// Queues shown, those with most recipients first; 0 shows all
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    maxitems: u32,
+}
+
+/// Events of a queue that are shown, the newest last.
+const EVENTS: usize = 3;
+
+/// What the nodes say of the queues that are meant.
+struct Found {
+    rows: Vec<QueueRow>,
+    end: ListEnd,
+    disabled: Vec<DisabledSource>,
+    limits: LimitsReply,
+}
+
+pub(crate) async fn why(mut client: Client, output: &Output, options: Why) -> Done {
+    let pattern = of_all_vmtas(options.pattern);
+    let mut found = ask(&mut client, &pattern, options.maxitems).await?;
+    let home = shared_queue::of(&mut client, &pattern).await;
+    if let Some(home) = &home {
+        // Some may still wait in the queue of the domain: it moves at its next attempt.
+        found.add(ask(&mut client, home, options.maxitems).await?);
+    }
+    Ok(output.answer(&render(&pattern, home.as_deref(), &found))?)
+}
+
+async fn ask(client: &mut Client, pattern: &str, max_items: u32) -> Result<Found, Error> {
+    let request = QueuesRequest {
+        pattern: pattern.to_owned(),
+        sort: Sort::Recipients.into(),
+        max_items,
+        ..QueuesRequest::default()
+    };
+    let (rows, end) = queues::ask(client, request).await?;
+    let request = DisabledSourcesRequest { pattern: pattern.to_owned() };
+    let disabled = client.disabled_sources(request).await?.into_inner().sources;
+    let request = LimitsRequest { pattern: pattern.to_owned(), max_items: 0 };
+    let limits = client.limits(request).await?.into_inner();
+    Ok(Found { rows, end, disabled, limits })
+}
+
+impl Found {
+    /// What is said of other queues, too.
+    fn add(&mut self, other: Self) {
+        self.rows.extend(other.rows);
+        self.end.shown += other.end.shown;
+        self.end.total += other.end.total;
+        for source in other.disabled {
+            // One pattern may be about both.
+            if !self.disabled.contains(&source) {
+                self.disabled.push(source);
+            }
+        }
+        self.limits.rows.extend(other.limits.rows);
+    }
+}
+
+/// Who asks about a domain means all of its mail.
+pub(crate) fn of_all_vmtas(pattern: String) -> String {
+    if pattern.contains('/') { pattern } else { pattern + "/*" }
+}
+
+/// `home` are the queues that have the mail of the domain, if they are not its own.
+fn render(pattern: &str, home: Option<&str>, found: &Found) -> Answer {
+    let Found { rows, end, .. } = found;
+    let domain = pattern.split('/').next().unwrap_or_default();
+    let mut text = home.map_or_else(String::new, |home| {
+        format!("{domain} has its mail in {home}, with that for other domains.\n")
+    });
+    text.extend(rows.iter().map(|row| story(row, domain, found)));
+    if rows.is_empty() {
+        text.push_str(&nothing(home.unwrap_or(pattern), domain));
+    } else if end.total > end.shown {
+        text.push_str(&format!("{} of {} queues shown.\n", end.shown, end.total));
+    }
+    text.push_str(&missing::text(&end.missing));
+    let mut data = tree::queues(rows, end);
+    for (row, queue) in rows.iter().zip(data["queue"].as_array_mut().into_iter().flatten()) {
+        queue["disabledSource"] = disabled(row, found).map(source_data).collect();
+        queue["limitReached"] = reached(row, found).map(|limit| json!(limit.name)).collect();
+    }
+    Answer::data(text, data)
+}
+
+/// Where to look for mail that is not in these queues.
+fn nothing(pattern: &str, domain: &str) -> String {
+    if domain.contains('*') {
+        return format!("No mail waits in {pattern}.\n");
+    }
+    format!(
+        "No mail waits in {pattern}.\nIf it was delivered or bounced: mtactl acct find --rcpt \
+         '*@{domain}' FILE, where `mtactl acct status` names the files\n"
+    )
+}
+
+/// What is known of a queue that has mail for `asked`.
+fn story(row: &QueueRow, asked: &str, found: &Found) -> String {
+    let queue = plain(&row.name);
+    let mut text = format!("{queue}: {} recipient(s) wait", row.recipients);
+    // An older node does not say for what.
+    if !row.waiting_for.is_empty() {
+        text.push_str(&format!(" {}", plain(&row.waiting_for)));
+    }
+    text.push('\n');
+    let mut line = |said: String| text.push_str(&format!("    {said}\n"));
+    if !row.last_error.is_empty() {
+        line(format!("last error {}: {}", time(row.last_error_ms), plain(&row.last_error)));
+    }
+    if row.mode() == QueueMode::Backoff {
+        line(format!("{}: mtactl set queue --mode=normal {queue}", queues::backoff(row)));
+    }
+    for one in disabled(row, found) {
+        let (source, reason) = (&one.source, plain(&one.reason));
+        line(format!(
+            "{source} is disabled: {reason}: mtactl enable source {source} '{}'",
+            one.queues
+        ));
+    }
+    for limit in reached(row, found) {
+        let most = limits::amount(limit, limit.limit);
+        line(format!("n{} has used up its part of {} {most}", limit.node, limit.name));
+    }
+    let news = queues::news(row);
+    for event in news.iter().skip(news.len().saturating_sub(EVENTS)) {
+        line(format!("{} {}", time(event.at_ms), plain(&event.text)));
+    }
+    if row.connections == 0
+        && !row.paused
+        && !row.on_hold
+        && let Some(queue) = resolvable(&queue, asked)
+    {
+        line(format!("can its servers be reached? mtactl resolve {queue} --connect"));
+    }
+    text
+}
+
+/// The queue as `resolve` takes it: many domains may have it, each with servers of its own.
+fn resolvable(queue: &str, asked: &str) -> Option<String> {
+    let (domain, vmta) = queue.split_once('/')?;
+    let domain = if domain.ends_with(shared_queue::ROLLUP) { asked } else { domain };
+    let is_one = !domain.ends_with(shared_queue::ROLLUP) && !domain.contains('*');
+    is_one.then(|| format!("{domain}/{vmta}"))
+}
+
+/// Source addresses that this queue must not use.
+fn disabled<'a>(row: &QueueRow, found: &'a Found) -> impl Iterator<Item = &'a DisabledSource> {
+    found.disabled.iter().filter(move |one| means(&one.queues, &row.name))
+}
+
+/// Does a pattern of queues mean this one? It has both parts, as the node has written it.
+fn means(pattern: &str, queue: &str) -> bool {
+    let parts = pattern.split_once('/').zip(queue.split_once('/'));
+    parts.is_some_and(|((domain, vmta), (of, by))| matches(domain, of) && matches(vmta, by))
+}
+
+/// Limits of this queue that let a node open no more connections, or do nothing at all.
+fn reached<'a>(row: &QueueRow, found: &'a Found) -> impl Iterator<Item = &'a LimitRow> {
+    let full = |limit: &LimitRow| {
+        let connections = limit.period_ms == 0 && limit.used > 0 && limit.used >= limit.granted;
+        connections || limit.state() == LimitState::Nothing
+    };
+    let own = found.limits.rows.iter().filter(move |limit| limit.queue == row.name);
+    own.filter(move |limit| full(limit))
+}
+
+fn source_data(one: &DisabledSource) -> Value {
+    json!({"source": one.source, "queue": one.queues, "until": time_zoned(one.until_ms),
+           "reason": one.reason})
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_proto::admin::QueueEvent;
+
+    use super::*;
+    use crate::output::{human, machine};
+
+    fn found() -> Found {
+        let event = |text: &str| QueueEvent { text: text.into(), ..QueueEvent::default() };
+        let row = QueueRow {
+            name: "yahoo.com/v1".into(),
+            recipients: 12,
+            waiting_for: "until the queue is tried again at 12:00: mtactl schedule".into(),
+            last_error: "421 \u{1b}busy".into(),
+            mode: QueueMode::Backoff.into(),
+            mode_reason: "421 busy".into(),
+            events: ["one", "two", "three", "four"].map(event).to_vec(),
+            ..QueueRow::default()
+        };
+        let source = |queues: &str| DisabledSource {
+            source: "192.0.2.7".into(),
+            queues: queues.into(),
+            reason: "by administrator".into(),
+            ..DisabledSource::default()
+        };
+        let limit = |queue: &str, used| LimitRow {
+            name: "max-smtp-out".into(),
+            queue: queue.into(),
+            limit: 20,
+            granted: 7,
+            used,
+            node: 2,
+            ..LimitRow::default()
+        };
+        Found {
+            rows: vec![row],
+            end: ListEnd { shown: 1, total: 3, missing: vec![] },
+            disabled: vec![source("yahoo.com/*"), source("yahoo.com/v2")],
+            limits: LimitsReply {
+                rows: vec![limit("yahoo.com/v1", 7), limit("yahoo.com/v1", 6), limit("*/v1", 7)],
+                end: None,
+            },
+        }
+    }
+
+    #[test]
+    fn every_obstacle_is_a_line_with_its_command() {
+        let expected = "\
+yahoo.com/v1: 12 recipient(s) wait until the queue is tried again at 12:00: mtactl schedule
+    last error : 421 ?busy
+    backoff since : 421 busy: mtactl set queue --mode=normal yahoo.com/v1
+    192.0.2.7 is disabled: by administrator: mtactl enable source 192.0.2.7 'yahoo.com/*'
+    n2 has used up its part of max-smtp-out 20
+     two
+     three
+     four
+    can its servers be reached? mtactl resolve yahoo.com/v1 --connect
+1 of 3 queues shown.
+";
+        let answer = render("yahoo.com/*", None, &found());
+        assert_eq!(human(&answer), expected);
+        let json: Value = serde_json::from_str(&machine(&answer)).unwrap();
+        let queue = &json["data"]["queue"][0];
+        assert_eq!(queue["disabledSource"][0]["source"], "192.0.2.7");
+        assert_eq!(queue["limitReached"], json!(["max-smtp-out"]));
+    }
+
+    #[test]
+    fn no_server_is_looked_for_where_an_operator_is_waited_for() {
+        let mut held = found();
+        for (on_hold, expected) in [(false, true), (true, false)] {
+            held.rows[0].on_hold = on_hold;
+            let text = human(&render("yahoo.com/*", None, &held));
+            assert_eq!(text.contains("mtactl resolve"), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn mail_that_is_not_there_is_looked_for_in_the_files() {
+        assert_eq!(of_all_vmtas("yahoo.com".into()), "yahoo.com/*");
+        assert_eq!(of_all_vmtas("yahoo.com/v".into()), "yahoo.com/v");
+        let none = Found { rows: vec![], end: ListEnd::default(), ..found() };
+        let text = human(&render("yahoo.com/*", None, &none));
+        assert!(text.contains("No mail waits in yahoo.com/*"), "{text}");
+        assert!(text.contains("mtactl acct find --rcpt '*@yahoo.com'"), "{text}");
+    }
+
+    #[test]
+    fn the_queue_that_has_the_mail_of_a_domain_is_told_about() {
+        let home = Some("yahoo.rollup/*");
+        let mut shared = found();
+        shared.rows[0].name = "yahoo.rollup/v1".into();
+        let mut all = Found { rows: vec![], end: ListEnd::default(), ..found() };
+        all.add(shared);
+        assert_eq!((all.rows.len(), all.end.total, all.disabled.len()), (1, 3, 2));
+        let text = human(&render("aol.com/*", home, &all));
+        let first = "aol.com has its mail in yahoo.rollup/*, with that for other domains.\n\
+                     yahoo.rollup/v1: 12 recipient(s) wait ";
+        assert!(text.starts_with(first), "{text}");
+        assert!(text.contains("mtactl resolve aol.com/v1 --connect"), "{text}");
+        let text = human(&render("yahoo.rollup/*", None, &all));
+        assert!(!text.contains("mtactl resolve"), "it has no exchangers: {text}");
+    }
+}

@@ -1,0 +1,147 @@
+//! `sts`: MTA-STS policies.
+
+use clap::Subcommand;
+use convoy_proto::admin::{
+    StsForgetRequest, StsPoliciesReply, StsPoliciesRequest, StsPolicy, StsRefreshRequest,
+};
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::commands::Done;
+use crate::error::Error;
+use crate::format::{time, time_zoned};
+use crate::output::{Answer, Output};
+use crate::table::{Align, Table};
+
+/// What to do with MTA-STS policies.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Sts {
+    /// Policies that the nodes keep; with a domain its text too
+    #[command(after_help = "Examples:\n  mtactl sts show\n  mtactl sts show example.com")]
+    Show {
+        /// One domain
+        domain: Option<String>,
+    },
+    /// Fetch the policy of a domain now
+    #[command(after_help = "Examples:\n  mtactl sts refresh example.com")]
+    Refresh {
+        /// Which domain
+        domain: String,
+    },
+    /// Forget the policy of a domain, or all with '*'; the next mail fetches it again
+    #[command(after_help = "Examples:\n  mtactl sts forget example.com\n  mtactl sts forget '*'")]
+    Forget {
+        /// Which domain; '*' for all
+        domain: String,
+    },
+}
+
+pub(crate) async fn run(mut client: Client, output: &Output, what: Sts) -> Done {
+    let answer = match what {
+        Sts::Show { domain } => {
+            let one = domain.unwrap_or_default();
+            let request = StsPoliciesRequest { domain: one.clone() };
+            let reply = client.sts_policies(request).await?.into_inner();
+            if !one.is_empty() && reply.policies.is_empty() {
+                return Err(Error::Local(format!("no MTA-STS policy of {one} is kept")));
+            }
+            render(&reply, !one.is_empty())
+        }
+        Sts::Refresh { domain } => {
+            let request = StsRefreshRequest { domain: domain.clone() };
+            let reply = client.sts_refresh(request).await?.into_inner();
+            match reply.policy {
+                Some(policy) => one(&policy),
+                None => Answer::message(format!("{domain} announces no MTA-STS policy.")),
+            }
+        }
+        Sts::Forget { domain } => {
+            let reply = client.sts_forget(StsForgetRequest { domain }).await?.into_inner();
+            let forgotten = reply.forgotten;
+            Answer {
+                data: json!({"forgotten": forgotten}),
+                ..Answer::message(format!("{forgotten} policies forgotten."))
+            }
+        }
+    };
+    Ok(output.answer(&answer)?)
+}
+
+/// The values of a field of a policy's text.
+fn values<'a>(policy: &'a StsPolicy, name: &str) -> Vec<&'a str> {
+    let field = |line: &'a str| {
+        let (known, value) = line.split_once(": ")?;
+        (known == name).then_some(value)
+    };
+    policy.text.lines().filter_map(field).collect()
+}
+
+fn render(reply: &StsPoliciesReply, whole: bool) -> Answer {
+    let mut table = Table::new(&[
+        ("domain", Align::Left),
+        ("mode", Align::Left),
+        ("id", Align::Left),
+        ("fetched", Align::Left),
+        ("good until", Align::Left),
+        ("servers", Align::Left),
+    ]);
+    for policy in &reply.policies {
+        table.row([
+            policy.domain.clone(),
+            values(policy, "mode").join(" "),
+            policy.id.clone(),
+            time(policy.fetched_ms),
+            time(policy.expires_ms),
+            values(policy, "mx").join(" "),
+        ]);
+    }
+    let data = json!({"policy": reply.policies.iter().map(data).collect::<Vec<_>>()});
+    match reply.policies.as_slice() {
+        [] => Answer::data("No MTA-STS policy is kept.\n".to_owned(), data),
+        [only] if whole => Answer::data(table.text() + "\n" + &only.text + "\n", data),
+        _ => Answer::data(table.text(), data),
+    }
+}
+
+fn one(policy: &StsPolicy) -> Answer {
+    render(&StsPoliciesReply { policies: vec![policy.clone()] }, true)
+}
+
+fn data(policy: &StsPolicy) -> Value {
+    json!({
+        "domain": policy.domain,
+        "id": policy.id,
+        "mode": values(policy, "mode").join(" "),
+        "mx": values(policy, "mx"),
+        "fetched": time_zoned(policy.fetched_ms),
+        "goodUntil": time_zoned(policy.expires_ms),
+        "text": policy.text,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::human;
+
+    #[test]
+    fn policies_are_a_table_and_one_is_shown_with_its_text() {
+        let policy = StsPolicy {
+            domain: "example.com".to_owned(),
+            id: "7".to_owned(),
+            text: "version: STSv1\nmode: enforce\nmax_age: 60\nmx: a.b\nmx: *.c".to_owned(),
+            fetched_ms: 0,
+            expires_ms: 0,
+        };
+        let table = "\
+domain       mode     id  fetched  good until  servers
+example.com  enforce  7                        a.b *.c
+";
+        let reply = StsPoliciesReply { policies: vec![policy.clone()] };
+        assert_eq!(human(&render(&reply, false)), table);
+        assert_eq!(human(&one(&policy)), format!("{table}\n{}\n", policy.text));
+        assert_eq!(data(&policy)["mx"], json!(["a.b", "*.c"]));
+        let none = human(&render(&StsPoliciesReply::default(), false));
+        assert_eq!(none, "No MTA-STS policy is kept.\n");
+    }
+}

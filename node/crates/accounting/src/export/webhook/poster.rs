@@ -1,0 +1,191 @@
+//! The task that posts the batches of one file, one after the other.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use convoy_base::clock::{Timestamp, monotonic};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tracing::{error, info};
+
+use super::backlog::{Backlog, Verdict, pause};
+use super::{Answer, Batch, PostFigures, WebServers};
+use crate::collector::status::Board;
+use crate::collector::task::Ask;
+use crate::export::webhook_batches::Staged;
+use crate::files::disk::SystemDisk;
+use crate::files::integrity::{self, MISMATCH};
+use crate::wire;
+
+/// How often new batches are looked for.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+pub(super) struct Poster {
+    /// As configured.
+    pub path: String,
+    pub longest_pause: Duration,
+    pub board: Arc<Board>,
+    pub asks: mpsc::Sender<Ask>,
+    pub web: Arc<dyn WebServers>,
+    pub figures: Arc<Mutex<PostFigures>>,
+}
+
+impl Poster {
+    /// Runs until it is aborted.
+    pub(super) async fn run(self) {
+        let mut backlog = Backlog::default();
+        let mut listed = None;
+        let mut failures = 0;
+        loop {
+            self.look(&mut listed, &mut backlog).await;
+            let next = backlog.next(monotonic()).map(str::to_owned);
+            let (Some(name), Some(staged)) = (next, &listed) else {
+                sleep(LOOK_EVERY).await;
+                continue;
+            };
+            let unanswered = |text| Answer { text, ..Answer::default() };
+            let answer = match self.read(staged, &name).await {
+                Ok(Some(body)) if self.awaits_repair(staged, &name, &body) => {
+                    let pause = backlog.refuse(&name, monotonic(), self.longest_pause);
+                    self.failed(&format!("{name} is damaged"), "it waits for its repair", pause);
+                    continue;
+                }
+                Ok(Some(body)) if !body.is_empty() => self.post(&name, body).await,
+                Ok(_) => {
+                    self.remove(&name, &mut backlog).await;
+                    continue;
+                }
+                Err(why) => Err(why),
+            };
+            let answer = answer.unwrap_or_else(unanswered);
+            let verdict = Verdict::of(answer.status);
+            failures = if verdict == Verdict::Unable { failures + 1 } else { 0 };
+            match verdict {
+                Verdict::Taken => self.taken(&name, &mut backlog).await,
+                Verdict::Refused => {
+                    let pause = backlog.refuse(&name, monotonic(), self.longest_pause);
+                    self.failed(&answer.text, &format!("{name} waits"), pause);
+                }
+                Verdict::Unable => {
+                    let pause = pause(failures, self.longest_pause, answer.retry_after);
+                    self.failed(&answer.text, &waiting(&backlog), pause);
+                    sleep(pause).await;
+                }
+            }
+        }
+    }
+
+    /// Lists the batches when there can be others than before.
+    async fn look(&self, listed: &mut Option<Staged>, backlog: &mut Backlog) {
+        let staged = self.staged();
+        if staged != *listed {
+            match list(staged.clone()).await {
+                Ok(names) => backlog.replace(names),
+                Err(e) => return error!("Error looking for the batches of {}: {e}", self.path),
+            }
+            *listed = staged;
+        }
+        self.figures.lock().waiting = backlog.len();
+    }
+
+    /// Which batches there can be, as the group's log says.
+    fn staged(&self) -> Option<Staged> {
+        let files = self.board.standing().files;
+        files.into_iter().find(|file| file.target == self.path).and_then(|file| file.staged)
+    }
+
+    /// The content of a batch. None when there is nothing to post: `delete-after`, or the operator,
+    /// was faster.
+    async fn read(&self, staged: &Staged, name: &str) -> Result<Option<Bytes>, String> {
+        let path = staged.directory().join(name);
+        let read = spawn_blocking(move || std::fs::read(path)).await;
+        match read.unwrap_or_else(|e| Err(io::Error::other(e))) {
+            Ok(body) => Ok(Some(body.into())),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(e) => Err(format!("{name} cannot be read: {e}")),
+        }
+    }
+
+    /// Verifies a batch, and reports it if it is damaged. Without a good copy it is posted as it is,
+    /// for the sake of its other records.
+    fn awaits_repair(&self, staged: &Staged, name: &str, body: &[u8]) -> bool {
+        let integrity = &self.board.integrity;
+        let Some(file) = integrity.file(&staged.directory().join(name)) else {
+            return false;
+        };
+        let rows = usize::try_from(file.length_bytes).ok().and_then(|length| body.get(..length));
+        if file.checksum.is_none() || rows.map(|rows| integrity::extend(0, rows)) == file.checksum {
+            return false;
+        }
+        integrity.report(&file, MISMATCH);
+        integrity.is_being_repaired(&file.path)
+    }
+
+    async fn post(&self, name: &str, body: Bytes) -> Result<Answer, String> {
+        let founding = self.board.standing().founding.unwrap_or_default();
+        let series = crc32fast::hash(self.path.as_bytes());
+        let batch = Batch {
+            key: format!("{founding:016x}-{series:08x}-{name}"),
+            name: name.to_owned(),
+            media_type: media_type(name),
+            body,
+        };
+        self.web.post(&self.path, batch).await
+    }
+
+    async fn taken(&self, name: &str, backlog: &mut Backlog) {
+        self.remove(name, backlog).await;
+        let mut figures = self.figures.lock();
+        figures.posted += 1;
+        figures.posted_at = Some(Timestamp::now());
+    }
+
+    /// Lets every replica remove a batch. It is not posted again while this node collects.
+    async fn remove(&self, name: &str, backlog: &mut Backlog) {
+        loop {
+            let posted = wire::Posted { path: self.path.clone(), name: name.to_owned() };
+            let (answer, answered) = oneshot::channel();
+            // Both fail only when the collector has ended, which ends this task.
+            if self.asks.send(Ask::Posted(posted, answer)).await.is_ok()
+                && matches!(answered.await, Ok(Ok(())))
+            {
+                break;
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        backlog.remove(name);
+        if !backlog.has_refused() && self.figures.lock().failing.take().is_some() {
+            info!("No batch of {} is held up by its web server any more.", self.path);
+        }
+    }
+
+    fn failed(&self, why: &str, waits: &str, pause: Duration) {
+        let seconds = pause.as_secs();
+        error!("Error posting accounting records: {why}; {waits}, next try in {seconds} s.");
+        let mut figures = self.figures.lock();
+        let since = figures.failing.as_ref().map_or_else(Timestamp::now, |(since, _)| *since);
+        figures.failing = Some((since, why.to_owned()));
+    }
+}
+
+async fn list(staged: Option<Staged>) -> io::Result<Vec<String>> {
+    let Some(staged) = staged else { return Ok(Vec::new()) };
+    let listing = spawn_blocking(move || staged.list(&SystemDisk)).await;
+    listing.unwrap_or_else(|e| Err(io::Error::other(e)))
+}
+
+fn waiting(backlog: &Backlog) -> String {
+    match backlog.len() {
+        1 => "one batch waits".to_owned(),
+        n => format!("{n} batches wait"),
+    }
+}
+
+/// Files whose name ends in `.json` have one object per line.
+fn media_type(name: &str) -> &'static str {
+    if name.ends_with(".json") { "application/x-ndjson" } else { "text/csv; charset=utf-8" }
+}

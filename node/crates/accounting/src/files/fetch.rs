@@ -1,0 +1,178 @@
+//! The transfer of a good copy of an accounting file from one replica to another.
+//!
+//! The receiver names the length and checksum that it expects, and the sender verifies its own file
+//! against them before it sends anything. The receiver overwrites its file in place, because the
+//! archive may be appending to it and other programs may be following it.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
+
+use super::disk::{Disk as _, SystemDisk};
+use super::integrity::{checksum_of, read_chunks};
+use super::naming::Naming;
+use super::snapshot::Item;
+use crate::collector::status::Board;
+use crate::wire;
+use crate::wire::accounting_files_client::AccountingFilesClient;
+pub use crate::wire::accounting_files_server::AccountingFilesServer;
+
+/// How long a replica may take to accept the call.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long it may take to send a chunk; it verifies the whole file before the first one.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
+/// Chunks between the disk and the connection.
+const CHUNKS_AHEAD: usize = 4;
+
+type Chunks = mpsc::Sender<Result<wire::FileChunk, Status>>;
+
+/// Serves this node's accounting files to other replicas.
+#[derive(Clone)]
+pub struct FileService {
+    pub(crate) board: Arc<Board>,
+}
+
+#[tonic::async_trait]
+impl wire::accounting_files_server::AccountingFiles for FileService {
+    type FetchStream = ReceiverStream<Result<wire::FileChunk, Status>>;
+
+    async fn fetch(
+        &self,
+        request: Request<wire::FetchRequest>,
+    ) -> Result<Response<Self::FetchStream>, Status> {
+        let (chunks, stream) = mpsc::channel(CHUNKS_AHEAD);
+        let (service, request) = (self.clone(), request.into_inner());
+        spawn_blocking(move || {
+            if let Err(status) = service.send(&request, &chunks) {
+                // The caller may have gone.
+                let _ = chunks.blocking_send(Err(status));
+            }
+        });
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+}
+
+impl FileService {
+    fn send(&self, request: &wire::FetchRequest, chunks: &Chunks) -> Result<(), Status> {
+        let is_behind = self.board.integrity.ledger.lock().applied < request.applied;
+        let unavailable = |error: io::Error| Status::unavailable(error.to_string());
+        let file = match self.good_copy(request).map_err(unavailable)? {
+            Some(file) => file,
+            None if is_behind => return Err(Status::unavailable("this replica is behind")),
+            None => return Err(Status::not_found("this replica has no good copy")),
+        };
+        let sent = read_chunks(&file, request.length_bytes, |bytes| {
+            let chunk = wire::FileChunk { bytes: bytes.into() };
+            chunks.blocking_send(Ok(chunk)).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        });
+        sent.map_err(unavailable)
+    }
+
+    fn good_copy(&self, request: &wire::FetchRequest) -> io::Result<Option<File>> {
+        for path in self.places(request) {
+            if let Some(file) = SystemDisk.hold(&path)?
+                && checksum_of(&file, request.length_bytes, |_| Ok(())).ok()
+                    == Some(request.checksum)
+            {
+                return Ok(Some(file));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Where the file may be, in the order in which it moves. Only accounting files are served.
+    fn places(&self, request: &wire::FetchRequest) -> Vec<PathBuf> {
+        let layout = self.board.standing().layout;
+        let mut files = layout.files.iter().filter(|file| file.command.is_empty());
+        let configured = files.find(|file| file.path == request.path);
+        let is_listed =
+            self.board.integrity.ledger.lock().series.iter().any(|one| one.path == request.path);
+        let naming = Naming::new(&self.board.integrity.base, &request.path);
+        if !(is_listed || configured.is_some()) || !naming.owns(&request.name) {
+            return Vec::new();
+        }
+        let moves = configured.filter(|file| !file.move_to.is_empty());
+        let moved = moves.map(|file| self.board.integrity.base.join(&file.move_to));
+        let directories = std::iter::once(naming.directory).chain(moved);
+        directories.map(|directory| directory.join(&request.name)).collect()
+    }
+}
+
+/// Why a replica did not supply a file.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FetchError {
+    /// It has applied as much as this node, and its file is gone or damaged.
+    #[error("it has no good copy")]
+    NoCopy,
+    /// It may supply the file later.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<Status> for FetchError {
+    fn from(status: Status) -> Self {
+        match status.code() {
+            Code::NotFound => Self::NoCopy,
+            Code::Unimplemented => Self::Failed("its version cannot send files".to_owned()),
+            _ => Self::Failed(status.message().to_owned()),
+        }
+    }
+}
+
+fn failed(error: impl std::fmt::Display) -> FetchError {
+    FetchError::Failed(error.to_string())
+}
+
+/// Overwrites `file` with the copy of the replica at `channel`. `applied` is the last entry that is
+/// in this node's files.
+pub(crate) async fn fetch(channel: Channel, file: &Item, applied: u64) -> Result<(), FetchError> {
+    let request = wire::FetchRequest {
+        path: file.series.clone(),
+        name: file.name.clone(),
+        length_bytes: file.length_bytes,
+        checksum: file.checksum.ok_or(FetchError::NoCopy)?,
+        applied,
+    };
+    let mut client = AccountingFilesClient::new(channel);
+    let mut chunks =
+        timeout(CALL_TIMEOUT, client.fetch(request)).await.map_err(failed)??.into_inner();
+    let (mut at, mut opened) = (0, None);
+    while let Some(chunk) = timeout(CHUNK_TIMEOUT, chunks.message()).await.map_err(failed)?? {
+        let end = at + chunk.bytes.len() as u64;
+        if end > file.length_bytes {
+            return Err(failed("it sent more than was asked for"));
+        }
+        let (file, target) = (file.clone(), opened.take());
+        let writing = spawn_blocking(move || write(&file, target, at, &chunk.bytes));
+        opened = Some(writing.await.map_err(failed)?.map_err(failed)?);
+        at = end;
+    }
+    if at == file.length_bytes { Ok(()) } else { Err(failed("it sent only a part")) }
+}
+
+/// Writes one chunk, and syncs after the last. A finished file that has been taken away meanwhile is
+/// not created again.
+fn write(file: &Item, opened: Option<File>, at: u64, bytes: &[u8]) -> io::Result<File> {
+    let open = || {
+        if file.is_open {
+            SystemDisk.pad(&file.path, 0, file.mode)?;
+        }
+        OpenOptions::new().write(true).open(&file.path)
+    };
+    let target = opened.map_or_else(open, Ok)?;
+    target.write_all_at(bytes, at)?;
+    if at + bytes.len() as u64 == file.length_bytes {
+        target.sync_data()?;
+    }
+    Ok(target)
+}

@@ -1,0 +1,163 @@
+//! Verification of accounting files, and the record of those that are damaged.
+//!
+//! The ledger holds a CRC-32 of every file that it lists. The archive, snapshots, webhooks and the
+//! scrub all verify against it and report here. `scrub.rs` repairs what was reported.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use convoy_state::damage::{DamageLog, FileKind, Repair};
+use parking_lot::Mutex;
+
+use super::checkpoint::LedgerSlots;
+use super::disk::{Disk, Held};
+use super::snapshot::{self, Item};
+use crate::wire;
+
+/// Bytes that are read at a time.
+pub(crate) const CHUNK_BYTES: usize = 256 << 10;
+/// The problem of a file whose content has changed.
+pub(crate) const MISMATCH: &str = "checksum mismatch";
+/// The problem of a file that is not there.
+pub(crate) const MISSING: &str = "the file is missing";
+
+/// Shared by all parts of accounting on one node.
+#[derive(Debug, Default)]
+pub(crate) struct Integrity {
+    pub damage: DamageLog,
+    /// Where relative paths of accounting files begin.
+    pub base: PathBuf,
+    /// What the files hold, as the archive last published it.
+    pub ledger: Mutex<wire::Ledger>,
+    /// The ledger on disk; none before the archive is opened.
+    pub slots: Mutex<Option<LedgerSlots>>,
+    /// Other replicas may have good copies.
+    has_peers: AtomicBool,
+    /// Damaged files that wait for a good copy.
+    wanted: Mutex<BTreeMap<PathBuf, Item>>,
+}
+
+impl Integrity {
+    pub(crate) fn new(base: PathBuf, damage: DamageLog, has_peers: bool) -> Self {
+        Self { base, damage, has_peers: has_peers.into(), ..Self::default() }
+    }
+
+    pub(crate) fn set_has_peers(&self, has_peers: bool) {
+        self.has_peers.store(has_peers, Ordering::Relaxed);
+    }
+
+    /// Can a file with this checksum be fetched? Without one, a copy cannot be verified.
+    pub(crate) fn can_fetch(&self, checksum: Option<u32>) -> bool {
+        checksum.is_some() && self.has_peers.load(Ordering::Relaxed)
+    }
+
+    /// The files that the ledger lists.
+    pub(crate) fn files(&self) -> Vec<Item> {
+        snapshot::items(&self.ledger.lock(), &self.base)
+    }
+
+    /// The file at `path`, if the ledger lists it.
+    pub(crate) fn file(&self, path: &Path) -> Option<Item> {
+        self.files().into_iter().find(|file| file.path == path)
+    }
+
+    /// Records that a file is damaged: as waiting for a good copy, or as lost if none can come.
+    pub(crate) fn report(&self, file: &Item, problem: &str) {
+        if !self.can_fetch(file.checksum) {
+            return self.report_lost(&file.path, problem);
+        }
+        self.damage.found(FileKind::Accounting, &file.path, problem);
+        if self.is_being_repaired(&file.path) {
+            self.wanted.lock().insert(file.path.clone(), file.clone());
+        }
+    }
+
+    pub(crate) fn report_lost(&self, path: &Path, problem: &str) {
+        self.damage.found(FileKind::Accounting, path, problem);
+        self.damage.lost(path);
+    }
+
+    pub(crate) fn is_being_repaired(&self, path: &Path) -> bool {
+        self.damage.state(path) == Some(Repair::Pending)
+    }
+
+    pub(crate) fn is_damaged(&self, path: &Path) -> bool {
+        self.damage.state(path).is_some_and(|state| state != Repair::Done)
+    }
+
+    /// The damaged files that wait for a good copy.
+    pub(crate) fn wanted(&self) -> Vec<Item> {
+        let mut wanted = self.wanted.lock();
+        wanted.retain(|path, _| self.is_being_repaired(path));
+        wanted.values().cloned().collect()
+    }
+
+    /// Verifies both copies of the ledger and restores a damaged one.
+    pub(crate) fn check_ledger(&self, disk: &mut impl Disk) {
+        if let Some(slots) = &*self.slots.lock() {
+            slots.check(disk, &self.damage);
+        }
+    }
+}
+
+/// The checksum of a file after `bytes` are appended to it.
+pub(crate) fn extend(checksum: u32, bytes: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new_with_initial(checksum);
+    hasher.update(bytes);
+    hasher.finalize()
+}
+
+/// Passes the first `length` bytes of a file to `each`, in chunks.
+pub(crate) fn read_chunks(
+    file: &impl Held,
+    length: u64,
+    mut each: impl FnMut(Vec<u8>) -> io::Result<()>,
+) -> io::Result<()> {
+    (0..length).step_by(CHUNK_BYTES).try_for_each(|at| {
+        let bytes = usize::try_from(length - at).unwrap_or(usize::MAX).min(CHUNK_BYTES);
+        each(file.read_at(at, bytes)?)
+    })
+}
+
+/// The checksum of the first `length` bytes of a file. `pace` is called with the size of each chunk.
+pub(crate) fn checksum_of(
+    file: &impl Held,
+    length: u64,
+    mut pace: impl FnMut(usize) -> io::Result<()>,
+) -> io::Result<u32> {
+    let mut checksum = 0;
+    read_chunks(file, length, |chunk| {
+        checksum = extend(checksum, &chunk);
+        pace(chunk.len())
+    })?;
+    Ok(checksum)
+}
+
+/// What is wrong with a file, if anything. A finished file that is gone is not damaged: operators
+/// move and delete those. An error says nothing about the content.
+pub(crate) fn problem_of(
+    disk: &impl Disk,
+    file: &Item,
+    pace: impl FnMut(usize) -> io::Result<()>,
+) -> io::Result<Option<String>> {
+    let Some(held) = disk.hold(&file.path)? else {
+        return Ok(file.is_open.then(|| MISSING.to_owned()));
+    };
+    let length = held.length()?;
+    if length < file.length_bytes {
+        return Ok(Some(truncated(length, file.length_bytes)));
+    }
+    let Some(expected) = file.checksum else { return Ok(None) };
+    match checksum_of(&held, file.length_bytes, pace) {
+        Ok(found) => Ok((found != expected).then(|| MISMATCH.to_owned())),
+        Err(error) if error.kind() == io::ErrorKind::Interrupted => Err(error),
+        Err(error) => Ok(Some(format!("it cannot be read: {error}"))),
+    }
+}
+
+/// The problem of a file that is too short.
+pub(crate) fn truncated(length: u64, expected: u64) -> String {
+    format!("truncated to {length} of {expected} bytes")
+}

@@ -1,0 +1,188 @@
+//! The background task that verifies this node's accounting files and repairs damaged ones.
+
+use std::collections::HashSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::monotonic;
+use convoy_base::id::{GroupId, NodeId};
+use convoy_state::api::{Meta, Peers};
+use convoy_state::damage::Repair;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::disk::{Disk as _, SystemDisk};
+use super::fetch::{FetchError, fetch};
+use super::integrity::{Integrity, problem_of};
+use super::snapshot::Item;
+
+/// The most that a pass reads in a second.
+const BYTES_PER_SECOND: f64 = (16 << 20) as f64;
+/// The pause after a pass is this many times as long as the pass, and at least [`SHORTEST_PAUSE`].
+const PAUSE_FACTOR: u32 = 10;
+const SHORTEST_PAUSE: Duration = Duration::from_secs(10);
+/// How often damaged files are tried.
+const REPAIR_EVERY: Duration = Duration::from_secs(1);
+
+/// Verifies the files of one node. Its methods block.
+#[derive(Clone)]
+pub(crate) struct Verifier {
+    pub integrity: Arc<Integrity>,
+    /// Becomes true when the node stops.
+    pub stopping: watch::Receiver<bool>,
+}
+
+impl Verifier {
+    /// Verifies the ledger and every file that it lists, the open files first.
+    pub(crate) fn pass(&self) {
+        self.integrity.check_ledger(&mut SystemDisk);
+        let mut files = self.integrity.files();
+        files.sort_by_key(|file| !file.is_open);
+        for file in files.iter().filter(|file| !self.integrity.is_being_repaired(&file.path)) {
+            match problem_of(&SystemDisk, file, |bytes| self.pace(bytes)) {
+                Ok(None) => self.forget_loss(file),
+                Ok(Some(_)) => self.confirm(file),
+                Err(_) if *self.stopping.borrow() => return,
+                Err(error) => warn!("Cannot verify {}: {error}", file.path.display()),
+            }
+        }
+    }
+
+    fn pace(&self, bytes: usize) -> io::Result<()> {
+        if *self.stopping.borrow() {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+        std::thread::sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND));
+        Ok(())
+    }
+
+    /// Verifies a suspect again: it may have been finished, moved or replaced since the pass began.
+    fn confirm(&self, suspect: &Item) {
+        let listed = || self.integrity.file(&suspect.path);
+        if !self.integrity.is_damaged(&suspect.path)
+            && let Some(file) = listed()
+            && let Ok(Some(problem)) = problem_of(&SystemDisk, &file, |bytes| self.pace(bytes))
+            && listed().is_some_and(|now| now.is_open == file.is_open)
+        {
+            self.integrity.report(&file, &problem);
+        }
+    }
+
+    /// An operator has put a good copy in the place of a file that was lost.
+    fn forget_loss(&self, file: &Item) {
+        if self.integrity.damage.state(&file.path) == Some(Repair::Impossible)
+            && file.checksum.is_some()
+            && matches!(SystemDisk.length(&file.path), Ok(Some(_)))
+        {
+            self.integrity.damage.forget(&file.path);
+        }
+    }
+}
+
+pub(crate) struct Scrub {
+    pub verifier: Verifier,
+    pub meta: Arc<dyn Meta>,
+    pub peers: Arc<dyn Peers>,
+}
+
+impl Scrub {
+    /// Runs until the node stops. The first pass begins at once.
+    pub(crate) async fn run(self) {
+        let mut stopping = self.verifier.stopping.clone();
+        tokio::select! {
+            () = self.keep_repairing() => {}
+            () = self.keep_verifying() => {}
+            _ = stopping.wait_for(|stopping| *stopping) => {}
+        }
+    }
+
+    async fn keep_verifying(&self) {
+        loop {
+            let began = monotonic();
+            // The files of a node that is no longer a replica are the operator's.
+            if self.replicas().is_none_or(|replicas| replicas.contains(&self.meta.me())) {
+                let verifier = self.verifier.clone();
+                if let Err(error) = spawn_blocking(move || verifier.pass()).await {
+                    warn!("Error verifying accounting files: {error}");
+                }
+            }
+            sleep((began.elapsed() * PAUSE_FACTOR).max(SHORTEST_PAUSE)).await;
+        }
+    }
+
+    /// The replicas of the accounting group; none while this node does not know its cluster.
+    fn replicas(&self) -> Option<Vec<NodeId>> {
+        let cluster = Arc::clone(&self.meta.cluster().borrow());
+        let replicas = match cluster.placement.get(&GroupId::ACCOUNTING) {
+            Some(placed) => placed.voters.iter().chain(&placed.learners).copied().collect(),
+            None => cluster.members.keys().copied().collect(),
+        };
+        cluster.members.contains_key(&self.meta.me()).then_some(replicas)
+    }
+
+    async fn keep_repairing(&self) {
+        let integrity = &self.verifier.integrity;
+        let mut logged = HashSet::new();
+        loop {
+            if let Some(mut others) = self.replicas() {
+                others.retain(|node| *node != self.meta.me());
+                integrity.set_has_peers(!others.is_empty());
+                let wanted = integrity.wanted();
+                logged.retain(|path| wanted.iter().any(|file| file.path == *path));
+                for file in wanted {
+                    if let Err(reasons) = self.repair(&file, &others).await
+                        && logged.insert(file.path.clone())
+                    {
+                        warn!("The repair of {} waits: {reasons}", file.path.display());
+                    }
+                }
+            }
+            sleep(REPAIR_EVERY).await;
+        }
+    }
+
+    /// Asks one replica after the other. The error says why it has to be tried again.
+    async fn repair(&self, reported: &Item, others: &[NodeId]) -> Result<(), String> {
+        let integrity = &self.verifier.integrity;
+        let file = match integrity.file(&reported.path) {
+            Some(listed) if listed.length_bytes >= reported.length_bytes => listed,
+            // The entry that found the damage is still being applied.
+            Some(_) => reported.clone(),
+            None => Item { is_open: false, ..reported.clone() },
+        };
+        if !file.is_open && matches!(tokio::fs::try_exists(&file.path).await, Ok(false)) {
+            info!("{} was removed before its repair.", file.path.display());
+            integrity.damage.forget(&file.path);
+            return Ok(());
+        }
+        let mut reasons = Vec::new();
+        for node in others {
+            match self.repair_from(*node, &file).await {
+                Ok(()) => {
+                    integrity.damage.repaired(&file.path);
+                    return Ok(());
+                }
+                Err(FetchError::NoCopy) => {}
+                Err(FetchError::Failed(reason)) => reasons.push(format!("{node}: {reason}")),
+            }
+        }
+        if !reasons.is_empty() {
+            return Err(reasons.join("; "));
+        }
+        integrity.damage.lost(&file.path);
+        Ok(())
+    }
+
+    async fn repair_from(&self, node: NodeId, file: &Item) -> Result<(), FetchError> {
+        let applied = self.verifier.integrity.ledger.lock().applied;
+        fetch(self.peers.bulk(node).map_err(FetchError::Failed)?, file, applied).await?;
+        let file = file.clone();
+        match spawn_blocking(move || problem_of(&SystemDisk, &file, |_| Ok(()))).await {
+            Ok(Ok(None)) => Ok(()),
+            _ => Err(FetchError::Failed("its copy could not be read back".to_owned())),
+        }
+    }
+}

@@ -1,0 +1,464 @@
+//! The accounting files of one node: rows in, files with names, numbers and ends out.
+//!
+//! A job (one entry of the group's log) is done when the ledger says so. Files are synced first,
+//! then the ledger, for many jobs at a time (`settle.rs`); a crash leaves rows and files that no
+//! ledger on the disk knows, and the jobs are done again with the same result. What cannot be written
+//! is tried again until it can: rows are never left out.
+//!
+//! Other threads read what the ledger said last, to send the files in a snapshot (`cargo.rs`).
+
+mod check;
+mod finished;
+mod install;
+mod posted;
+mod repair;
+mod replaced_member;
+mod sync;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::GroupId;
+use convoy_message::Record;
+use convoy_state::machine::MachineError;
+use convoy_state::model::OutboxPosition;
+use tracing::{error, warn};
+
+use self::sync::Unsynced;
+use super::checkpoint::LedgerSlots;
+use super::disk::{Disk, Mode};
+use super::integrity::{self, Integrity};
+use super::naming;
+use super::output::{self, FileFigures, OutFile, Writer};
+use super::rotation::{self, Rotations, finish};
+use super::snapshot::Cargo;
+use crate::collector::rewind;
+use crate::wire;
+
+/// Where the collector stands in each partition.
+pub(crate) type Marks = BTreeMap<GroupId, OutboxPosition>;
+
+/// What to do when the file system refuses.
+pub(crate) trait Patience: Send + 'static {
+    /// Waits a while. False when there is no point in trying again: the node stops.
+    fn failed(&mut self, what: &str) -> bool;
+
+    /// It works again.
+    fn recovered(&mut self);
+}
+
+/// Directories of the collector.
+#[derive(Clone, Debug)]
+pub(crate) struct Place {
+    /// Where relative paths of the configuration begin.
+    pub base: PathBuf,
+    /// Where the ledger is.
+    pub ledger: PathBuf,
+}
+
+/// What one entry of the log asks of the files.
+pub(crate) struct Job<'a> {
+    pub index: u64,
+    pub now: Timestamp,
+    pub utc_offset_s: i32,
+    /// The name of the log.
+    pub founding: u64,
+    /// New files are in force from here on.
+    pub layout: Option<&'a wire::Layout>,
+    pub rotate: Option<&'a wire::Rotate>,
+    /// Batches that web servers have.
+    pub posted: &'a [wire::Posted],
+    pub rows: &'a [Record],
+    /// Where the collector stands after these rows.
+    pub marks: &'a Marks,
+}
+
+pub(crate) struct Archive<D: Disk> {
+    disk: D,
+    place: Place,
+    patience: Box<dyn Patience>,
+    ledger: wire::Ledger,
+    /// The same for other threads, its slots on disk, and where damage is reported.
+    integrity: Arc<Integrity>,
+    /// It is on disk as it is here, apart from files that were moved since.
+    settled: bool,
+    unsynced: BTreeMap<PathBuf, Unsynced>,
+    /// Files are in line with the ledger.
+    repaired: bool,
+    files: Vec<OutFile>,
+    /// Files whose move failed, to say so once.
+    complained: HashSet<String>,
+    /// Directories that other nodes on this machine know to be in use.
+    claims: HashMap<PathBuf, D::Claim>,
+    /// Files that are there are of another cluster.
+    others_were_here: bool,
+}
+
+impl<D: Disk> Archive<D> {
+    pub(crate) fn new(disk: D, place: Place, patience: Box<dyn Patience>) -> Self {
+        Self {
+            disk,
+            place,
+            patience,
+            ledger: wire::Ledger::default(),
+            integrity: Arc::default(),
+            settled: true,
+            unsynced: BTreeMap::new(),
+            repaired: false,
+            files: Vec::new(),
+            complained: HashSet::new(),
+            claims: HashMap::new(),
+            others_were_here: false,
+        }
+    }
+
+    /// Shares the ledger and reports damage through `integrity`. To be called before `open`.
+    pub(crate) fn reporting_to(self, integrity: Arc<Integrity>) -> Self {
+        Self { integrity, ..self }
+    }
+
+    /// Takes up the files as the ledger knows them. `founding`, `layout` and `marks` are what the
+    /// group's state says, which may be behind the ledger.
+    pub(crate) fn open(
+        &mut self,
+        founding: Option<u64>,
+        layout: &wire::Layout,
+        marks: &Marks,
+    ) -> Result<(), MachineError> {
+        if self.integrity.slots.lock().is_none() {
+            self.discard_received();
+        }
+        let directory = self.place.ledger.clone();
+        let loaded = self.insist("read the accounting ledger", |disk| {
+            LedgerSlots::load(disk, directory.clone())
+        })?;
+        *self.integrity.slots.lock() = Some(loaded.0);
+        self.integrity.check_ledger(&mut self.disk);
+        self.ledger = loaded.1;
+        self.files = self.out_files(layout);
+        self.claim_all();
+        let recovered = self.recover_if_behind(marks);
+        self.repair_if_it_works();
+        if let Some(founding) = founding {
+            self.follow(founding);
+        }
+        if self.add_checksums() || recovered {
+            self.store_amended();
+        }
+        self.publish();
+        Ok(())
+    }
+
+    /// How snapshots get the files.
+    pub(crate) fn cargo(&self) -> Cargo<D> {
+        Cargo::new(self.disk.clone(), self.place.clone(), Arc::clone(&self.integrity))
+    }
+
+    fn publish(&self) {
+        self.integrity.ledger.lock().clone_from(&self.ledger);
+    }
+
+    fn out_files(&self, layout: &wire::Layout) -> Vec<OutFile> {
+        let files = layout.files.iter().filter(|definition| definition.command.is_empty());
+        files.map(|definition| OutFile::new(&self.place.base, definition)).collect()
+    }
+
+    fn claim_all(&mut self) {
+        let directories = self.files.iter().map(|file| file.naming.directory.clone());
+        for directory in directories.collect::<Vec<_>>() {
+            self.claim(&directory);
+        }
+    }
+
+    fn mark(&self, group: GroupId) -> OutboxPosition {
+        let mark = self.ledger.marks.iter().find(|m| m.partition == group.0);
+        wire::position(mark.and_then(|m| m.upto))
+    }
+
+    /// A ledger that follows another log knows nothing about this one: its files stay as they are.
+    fn follow(&mut self, founding: u64) {
+        if self.ledger.founding != 0 && self.ledger.founding != founding {
+            warn!("The accounting ledger belongs to another cluster; starting new files.");
+            self.ledger = wire::Ledger::default();
+            self.others_were_here = true;
+        }
+        self.ledger.founding = founding;
+    }
+
+    /// To be called before an entry's rows are chosen, with the marks of the state before it.
+    pub(crate) fn expect(&mut self, entry: &wire::Entry, founding: u64, index: u64, marks: &Marks) {
+        self.follow(founding);
+        if rewind::follow(&mut self.ledger, index, Timestamp(entry.now_ms), marks) {
+            warn!("The store is behind the accounting files; rows that they hold are skipped.");
+        }
+    }
+
+    /// Is this row in the files already, although the group's state does not know it?
+    pub(crate) fn has_row(&self, partition: GroupId, at: OutboxPosition, row: &Record) -> bool {
+        rewind::has_row(&self.ledger, partition, at, row.logged_at)
+    }
+
+    /// Does what an entry asks, once.
+    pub(crate) fn apply(&mut self, job: &Job<'_>) -> Result<(), MachineError> {
+        self.follow(job.founding);
+        let before = job.layout.map(|layout| {
+            let files = self.out_files(layout);
+            std::mem::replace(&mut self.files, files)
+        });
+        if job.index <= self.ledger.applied {
+            return Ok(());
+        }
+        self.repair()?;
+        let mut next = self.ledger.clone();
+        next.applied = job.index;
+        next.latest_ms = next.latest_ms.max(next.now_ms).max(job.now.as_millis());
+        next.now_ms = rotation::time_after(Timestamp(next.now_ms), job.now).as_millis();
+        next.marks = wire::marks(job.marks);
+        for one in &mut next.series {
+            one.begun.clear();
+            one.abandoned.clear();
+            // Now, because a file that is gone once it is finished counts as taken by the operator.
+            self.keep_open(one)?;
+        }
+        if let Some(before) = before {
+            self.finish_changed(&mut next, &before);
+        }
+        let posted = self.forget_posted(job.posted, &mut next);
+        self.finish_due(&mut next, job);
+        let files = std::mem::take(&mut self.files);
+        let written = files.iter().try_for_each(|file| self.write(file, &mut next, job));
+        self.files = files;
+        written?;
+        self.advance(next)?;
+        self.remove_forgotten(&posted)?;
+        self.move_finished();
+        Ok(())
+    }
+
+    /// Files that are configured no more, or in another form, end here.
+    fn finish_changed(&self, next: &mut wire::Ledger, before: &[OutFile]) {
+        for one in &mut next.series {
+            let old = before.iter().find(|f| f.definition.path == one.path);
+            let new = self.files.iter().find(|f| f.definition.path == one.path);
+            let move_to = old.or(new).map_or("", |f| f.definition.move_to.as_str());
+            let same = match (old, new) {
+                (Some(old), Some(new)) => output::same_form(&old.definition, &new.definition),
+                (None, Some(_)) => true,
+                (_, None) => false,
+            };
+            if !same {
+                finish(one, move_to);
+            }
+            // What waited for a web server is the operator's now. A webhook that is not configured
+            // any more may come back, and then goes on.
+            if new.is_some_and(|f| f.definition.post_interval_s.is_none()) {
+                one.posts_from.clear();
+            }
+        }
+    }
+
+    /// Midnight, `move-interval`, and the operator's command.
+    fn finish_due(&self, next: &mut wire::Ledger, job: &Job<'_>) {
+        let now = Timestamp(next.now_ms);
+        let today = naming::date(now, job.utc_offset_s);
+        for file in &self.files {
+            let definition = &file.definition;
+            let Some(one) = next.series.iter_mut().find(|s| s.path == definition.path) else {
+                continue;
+            };
+            let told = job.rotate.is_some_and(|rotate| rotation::names(rotate, definition));
+            if told || rotation::is_due(one, definition, now, &today) {
+                finish(one, &definition.move_to);
+            }
+        }
+        next.series.retain(|one| {
+            let configured = self.files.iter().any(|file| file.definition.path == one.path);
+            let closed = configured && !one.closed.is_empty();
+            let waits = !one.finished.is_empty() || !one.posts_from.is_empty();
+            one.open.is_some() || waits || closed || one.date >= today
+        });
+    }
+
+    fn write(
+        &mut self,
+        file: &OutFile,
+        next: &mut wire::Ledger,
+        job: &Job<'_>,
+    ) -> Result<(), MachineError> {
+        let row = |r: &Record| Some((r.kind, file.format.row(r, job.utc_offset_s)?));
+        let mut rows = job.rows.iter().filter_map(row).peekable();
+        if rows.peek().is_none() {
+            return Ok(());
+        }
+        let now = Timestamp(next.now_ms);
+        let today = naming::date(now, job.utc_offset_s);
+        let mut writer = Writer {
+            file,
+            series: output::series(next, &file.definition.path),
+            now,
+            today,
+            waiting: None,
+        };
+        for (kind, row) in rows {
+            if writer.is_full(row.len()) {
+                self.flush(&mut writer)?;
+                finish(writer.series, &file.definition.move_to);
+            }
+            writer.add(kind, &row);
+        }
+        self.flush(&mut writer)
+    }
+
+    /// Writes what waits to the open file, or to a new one when there is none.
+    fn flush(&mut self, writer: &mut Writer<'_>) -> Result<(), MachineError> {
+        let Some(waiting) = writer.waiting.take() else { return Ok(()) };
+        loop {
+            if writer.series.open.is_none() {
+                self.begin(writer, &waiting.bytes)?;
+            }
+            let open = writer.series.open.as_mut().expect("a file has just been begun");
+            let path = writer.file.naming.directory.join(&open.name);
+            let at = open.length_bytes;
+            let written = self.insist("write to an accounting file", |disk| {
+                match disk.write_unsynced(&path, at, &waiting.bytes) {
+                    Err(e) if is_interference(&e) => Ok(false),
+                    result => result.map(|()| true),
+                }
+            })?;
+            if written {
+                open.length_bytes += waiting.bytes.len() as u64;
+                open.checksum = open.checksum.map(|sum| integrity::extend(sum, &waiting.bytes));
+                open.rows += waiting.rows;
+                for of_type in &waiting.counts {
+                    output::count(&mut open.counts, &of_type.r#type, of_type.rows);
+                }
+                open.last_row_ms = writer.now.as_millis();
+                let (_, unsynced) = self.unsynced.entry(path).or_insert((at, Vec::new()));
+                unsynced.extend_from_slice(&waiting.bytes);
+                return Ok(());
+            }
+            if !self.keep_open(writer.series)? {
+                finish(writer.series, &writer.file.definition.move_to);
+            }
+        }
+    }
+
+    /// Begins a file under the next free number of the day. The ledger names it before it exists:
+    /// a file of that name that no ledger names is somebody else's.
+    fn begin(&mut self, writer: &mut Writer<'_>, rows: &[u8]) -> Result<(), MachineError> {
+        let OutFile { definition, format, naming } = writer.file;
+        let series = &mut *writer.series;
+        if series.date < writer.today {
+            series.date.clone_from(&writer.today);
+            series.next_number = 0;
+        }
+        let header = format.header();
+        let start = [&header[..], rows].concat();
+        let moved = self.place.base.join(&definition.move_to);
+        let mut places = vec![&naming.directory];
+        places.extend((!definition.move_to.is_empty()).then_some(&moved));
+        let name = loop {
+            let name = naming.file(&series.date, series.next_number);
+            series.next_number += 1;
+            let mut taken = !definition.move_to.is_empty()
+                && rotation::has_another(&self.ledger, &definition.path, &name);
+            for place in &places {
+                self.claim(place);
+                taken = taken || self.is_taken(&place.join(&name), header.len(), &start)?;
+            }
+            if !taken {
+                break name;
+            }
+        };
+        series.world_readable = definition.world_readable;
+        if definition.post_interval_s.is_some() && series.posts_from.is_empty() {
+            series.posts_from.clone_from(&name);
+        }
+        let mut announced = self.ledger.clone();
+        output::series(&mut announced, &definition.path).begun.push(name.clone());
+        self.commit(announced)?;
+        let mode = if definition.world_readable { Mode::World } else { Mode::Group };
+        let path = naming.directory.join(&name);
+        let what = format!("begin the accounting file {}", path.display());
+        self.insist(&what, |disk| disk.create(&path, &header, mode))?;
+        // Its directory may be new.
+        self.claim(&naming.directory);
+        series.open = Some(wire::Segment {
+            name,
+            length_bytes: header.len() as u64,
+            opened_ms: writer.now.as_millis(),
+            rows: 0,
+            last_row_ms: 0,
+            counts: Vec::new(),
+            checksum: Some(integrity::extend(0, &header)),
+            withheld: false,
+        });
+        self.delete_old(writer);
+        Ok(())
+    }
+
+    /// Tries until it works. Rows that were accepted must be written, so the group waits.
+    fn insist<T>(
+        &mut self,
+        what: &str,
+        mut operation: impl FnMut(&mut D) -> io::Result<T>,
+    ) -> Result<T, MachineError> {
+        let mut failed = false;
+        loop {
+            match operation(&mut self.disk) {
+                Ok(value) => {
+                    if failed {
+                        self.patience.recovered();
+                    }
+                    return Ok(value);
+                }
+                Err(source) => {
+                    failed = true;
+                    if !self.patience.failed(&format!("cannot {what}: {source}")) {
+                        return Err(MachineError::Io { context: what.to_owned(), source });
+                    }
+                }
+            }
+        }
+    }
+
+    /// The last entry that is in the files.
+    pub(crate) const fn applied(&self) -> u64 {
+        self.ledger.applied
+    }
+
+    /// The latest time of any entry.
+    pub(crate) const fn now(&self) -> Timestamp {
+        Timestamp(self.ledger.now_ms)
+    }
+
+    /// The configured files and where they stand.
+    pub(crate) fn figures(&self) -> Vec<FileFigures> {
+        let series = |path: &str| self.ledger.series.iter().find(|s| s.path == path);
+        let figures =
+            |file: &OutFile| file.figures(&self.place.base, series(&file.definition.path));
+        self.files.iter().map(figures).collect()
+    }
+
+    /// The open files and when they end.
+    pub(crate) fn rotations(&self) -> Rotations {
+        Rotations::new(self.files.iter().filter_map(|file| {
+            let one = self.ledger.series.iter().find(|s| s.path == file.definition.path)?;
+            Some((file.definition.clone(), one.clone()))
+        }))
+    }
+}
+
+fn is_interference(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof)
+}
+
+fn report_interference(path: &Path) {
+    error!("Accounting file {} was removed or cut by another program.", path.display());
+}
+
+#[cfg(test)]
+mod tests;

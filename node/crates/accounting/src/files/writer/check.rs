@@ -1,0 +1,126 @@
+//! What the archive does about damaged files and a damaged ledger.
+
+use std::collections::HashSet;
+use std::path::PathBuf;
+
+use convoy_state::machine::MachineError;
+use tracing::warn;
+
+use super::{Archive, Marks, finish};
+use crate::files::disk::Disk;
+use crate::files::integrity::{self, MISSING};
+use crate::files::naming::Naming;
+use crate::files::output;
+use crate::files::snapshot::{self, Item};
+use crate::wire;
+
+/// Why an open file of this length cannot be continued, if so.
+pub(super) fn shortfall(length: Option<u64>, file: &Item) -> Option<String> {
+    let Some(length) = length else { return Some(MISSING.to_owned()) };
+    (length < file.length_bytes).then(|| integrity::truncated(length, file.length_bytes))
+}
+
+impl<D: Disk> Archive<D> {
+    /// Reports the open file of a series if it is missing or truncated. Where another replica can
+    /// supply the lost part, the file gets its length back, so that later rows go to the same place
+    /// as on the other replicas. False when the file cannot be continued.
+    pub(super) fn keep_open(&mut self, series: &wire::Series) -> Result<bool, MachineError> {
+        let Some(file) = snapshot::open_item(series, &self.place.base) else { return Ok(true) };
+        let length = self.insist("look at an accounting file", |disk| disk.length(&file.path))?;
+        let Some(problem) = shortfall(length, &file) else { return Ok(true) };
+        let can_fetch = self.integrity.can_fetch(file.checksum);
+        if can_fetch {
+            self.insist("restore an accounting file", |disk| {
+                disk.pad(&file.path, file.length_bytes, file.mode)
+            })?;
+        }
+        self.integrity.report(&file, &problem);
+        Ok(can_fetch)
+    }
+
+    /// Verifies the files that are about to be moved. Gives those that wait for their repair.
+    pub(super) fn held_back(&self) -> HashSet<PathBuf> {
+        let moving = self.ledger.series.iter().flat_map(|one| &one.finished);
+        let names: HashSet<&String> = moving.map(|file| &file.name).collect();
+        if names.is_empty() {
+            return HashSet::new();
+        }
+        let mut files = snapshot::items(&self.ledger, &self.place.base);
+        files.retain(|file| !file.is_open && names.contains(&file.name));
+        for file in &files {
+            // A move that has failed is tried at every entry; the scrub verifies that file.
+            if !self.complained.contains(&file.name)
+                && !self.integrity.is_damaged(&file.path)
+                && let Ok(Some(problem)) = integrity::problem_of(&self.disk, file, |_| Ok(()))
+            {
+                self.integrity.report(file, &problem);
+            }
+        }
+        let paths = files.into_iter().map(|file| file.path);
+        paths.filter(|path| self.integrity.is_being_repaired(path)).collect()
+    }
+
+    /// Computes the checksums of open files that an older release began. True when there were any.
+    pub(super) fn add_checksums(&mut self) -> bool {
+        let mut added = false;
+        for one in &mut self.ledger.series {
+            let directory = Naming::new(&self.place.base, &one.path).directory;
+            if let Some(open) = one.open.as_mut().filter(|open| open.checksum.is_none())
+                && let Ok(Some(file)) = self.disk.hold(&directory.join(&open.name))
+            {
+                open.checksum = integrity::checksum_of(&file, open.length_bytes, |_| Ok(())).ok();
+                added |= open.checksum.is_some();
+            }
+        }
+        added
+    }
+
+    /// Handles a ledger that is behind the group's state, which means that its newest version is
+    /// lost. The files hold more than it says, so none is continued or removed. True when it was.
+    pub(super) fn recover_if_behind(&mut self, marks: &Marks) -> bool {
+        if marks.iter().all(|(group, upto)| self.mark(*group) >= *upto) {
+            return false;
+        }
+        let problem = "the ledger is missing or out of date; existing accounting files are kept \
+                       unverified, and rows go to new files";
+        self.integrity.report_lost(&self.place.ledger, problem);
+        self.ledger.marks = wire::marks(marks);
+        for one in &mut self.ledger.series {
+            one.begun.clear();
+            if let Some(open) = &mut one.open {
+                (open.length_bytes, open.checksum) = (0, None);
+            }
+            let configured = self.files.iter().find(|file| file.definition.path == one.path);
+            finish(one, configured.map_or("", |file| &file.definition.move_to));
+        }
+        self.find_batches();
+        true
+    }
+
+    /// Makes all files of webhooks count as batches that are still to be posted.
+    fn find_batches(&mut self) {
+        for file in self.files.iter().filter(|file| file.definition.post_interval_s.is_some()) {
+            let listed = self.disk.list(&file.naming.directory).unwrap_or_default();
+            let turns =
+                listed.iter().filter_map(|(name, _)| Some((file.naming.parts(name)?, name)));
+            let (Some((_, first)), Some(((date, number), _))) = (turns.clone().min(), turns.max())
+            else {
+                continue;
+            };
+            let series = output::series(&mut self.ledger, &file.definition.path);
+            series.posts_from.clone_from(first);
+            series.date = date.to_owned();
+            series.next_number = u32::try_from(number).unwrap_or(u32::MAX).saturating_add(1);
+        }
+    }
+
+    /// Writes the ledger as a start has amended it. A failure must not hold up the start: the next
+    /// entry writes the ledger too.
+    pub(super) fn store_amended(&mut self) {
+        if let Some(slots) = &mut *self.integrity.slots.lock()
+            && let Err(error) = slots.store(&mut self.disk, &self.ledger)
+        {
+            warn!("Error writing the accounting ledger: {error}");
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! What becomes of finished files: `delete-after` and `move-to`.
+
+use std::io;
+
+use tracing::{error, info, warn};
+
+use super::Archive;
+use crate::files::disk::Disk;
+use crate::files::naming::Naming;
+use crate::files::output::{self, OutFile, Writer};
+
+impl<D: Disk> Archive<D> {
+    /// `delete-after`.
+    pub(super) fn delete_old(&mut self, writer: &mut Writer<'_>) {
+        let OutFile { definition, naming, .. } = writer.file;
+        let (Some(after_s), true) = (definition.delete_after_s, definition.move_to.is_empty())
+        else {
+            return;
+        };
+        let Ok(listed) = self.disk.list(&naming.directory) else { return };
+        let open = writer.series.open.as_ref().map(|open| open.name.clone());
+        for (name, written_at) in listed {
+            let old = writer.now.since(written_at).as_secs() >= after_s;
+            if !old || Some(&name) == open.as_ref() || !naming.owns(&name) {
+                continue;
+            }
+            match self.disk.remove(&naming.directory.join(&name)) {
+                Ok(()) if definition.post_interval_s.is_some() => {
+                    writer.series.closed.retain(|batch| batch.name != name);
+                    error!("Deleted {name}: no web server took its records within {after_s} s.");
+                }
+                Ok(()) => info!("Deleted accounting file {name}, older than {after_s} s."),
+                Err(e) => warn!("Error deleting accounting file {name}: {e}"),
+            }
+        }
+    }
+
+    /// `move-to`. The ledger knows already that these files are finished, so that a move that a
+    /// crash interrupts is made at the next chance. A damaged file stays until its repair has ended.
+    pub(super) fn move_finished(&mut self) {
+        let held_back = self.held_back();
+        for one in &mut self.ledger.series {
+            let from = Naming::new(&self.place.base, &one.path).directory;
+            one.finished.retain(|finished| {
+                if held_back.contains(&from.join(&finished.name)) {
+                    return true;
+                }
+                let to = self.place.base.join(&finished.move_to).join(&finished.name);
+                match self.disk.rename(&from.join(&finished.name), &to) {
+                    Ok(()) => {
+                        if !finished.counts.is_empty() {
+                            let counts = output::counted(&finished.counts);
+                            info!("Moved {} to {}: {counts}", finished.name, finished.move_to);
+                        }
+                        false
+                    }
+                    Err(e) if e.kind() == io::ErrorKind::NotFound => false,
+                    Err(e) => {
+                        if self.complained.insert(finished.name.clone()) {
+                            error!("Error moving {} to {}: {e}", finished.name, to.display());
+                        }
+                        true
+                    }
+                }
+            });
+        }
+        self.publish();
+    }
+}

@@ -1,0 +1,177 @@
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use convoy_base::clock::Timestamp;
+use convoy_message::{Record, RecordType};
+
+use super::*;
+use crate::files::memory_disk::MemoryDisk;
+use crate::files::writer::{Job, Marks, Patience, Place};
+
+const NOON: u64 = 1_464_523_200_000; // 2016-05-29 12:00:00 UTC
+/// Entries that have rows, and all. The last ones are a chance to move files.
+const ROWS: u64 = 14;
+const ALL: u64 = 16;
+
+/// Tries again what fails, or does not.
+struct Tries(bool);
+
+impl Patience for Tries {
+    fn failed(&mut self, _: &str) -> bool {
+        self.0
+    }
+
+    fn recovered(&mut self) {}
+}
+
+fn file(path: &str) -> wire::AcctFile {
+    let names = ["type", "rcpt"].map(str::to_owned).to_vec();
+    wire::AcctFile {
+        path: path.into(),
+        records: vec![wire::Columns { r#type: "d".into(), names }],
+        max_size_bytes: 1 << 30,
+        ..wire::AcctFile::default()
+    }
+}
+
+fn open(
+    disk: &MemoryDisk,
+    files: Vec<wire::AcctFile>,
+    tries: bool,
+) -> Result<Archive<MemoryDisk>, MachineError> {
+    let place = Place { base: "/base".into(), ledger: "/state".into() };
+    let mut archive = Archive::new(disk.clone(), place, Box::new(Tries(tries)));
+    archive.open(Some(1), &wire::Layout { files }, &Marks::new())?;
+    Ok(archive)
+}
+
+/// An entry with a row about this recipient; some do more.
+fn apply(archive: &mut Archive<MemoryDisk>, index: u64, rcpt: &str) -> Result<(), MachineError> {
+    let now = Timestamp(NOON + 1000 * index.min(ROWS));
+    let record =
+        Record { rcpt: rcpt.to_owned(), ..Record::new(RecordType::Delivery, Timestamp(0)) };
+    let rows = if index <= ROWS { vec![record] } else { Vec::new() };
+    let posted = (index == 9).then(|| wire::Posted {
+        path: "hook.csv".to_owned(),
+        name: "hook-2016-05-29-0000.csv".to_owned(),
+    });
+    let rotate = (index == 11).then(wire::Rotate::default);
+    archive.apply(&Job {
+        index,
+        now,
+        utc_offset_s: 0,
+        founding: 1,
+        layout: None,
+        rotate: rotate.as_ref(),
+        posted: posted.as_slice(),
+        rows: &rows,
+        marks: &Marks::new(),
+    })
+}
+
+/// Starts and applies entries up to `upto`. The store writes its state after every fourth one, and
+/// begins behind that the next time.
+fn run(disk: &MemoryDisk, written: &mut u64, upto: u64) -> Result<(), MachineError> {
+    let files = vec![
+        wire::AcctFile { max_size_bytes: 40, ..file("full.csv") },
+        wire::AcctFile { move_to: "done".into(), move_interval_s: 3, ..file("moved.csv") },
+        wire::AcctFile { post_interval_s: Some(5), ..file("hook.csv") },
+        file("long.csv"),
+    ];
+    let mut archive = open(disk, files, false)?;
+    for index in *written + 1..=upto {
+        apply(&mut archive, index, &format!("r{index}"))?;
+        if index % 4 == 0 {
+            archive.settle()?;
+            *written = index;
+        }
+    }
+    Ok(())
+}
+
+fn files(disk: &MemoryDisk) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut files = disk.files();
+    files.retain(|path, _| path.starts_with("/base"));
+    files
+}
+
+#[test]
+fn a_crash_at_any_moment_leaves_every_row_once() {
+    let whole = MemoryDisk::new(0);
+    run(&whole, &mut 0, ALL).unwrap();
+    let expected = files(&whole);
+    let is_there = |name: &str| expected.contains_key(&Path::new("/base").join(name));
+    assert!(is_there("full-2016-05-29-0001.csv") && is_there("done/moved-2016-05-29-0002.csv"));
+    assert!(is_there("hook-2016-05-29-0001.csv") && !is_there("hook-2016-05-29-0000.csv"));
+    // The process is killed, starts again, and then the power fails.
+    for killed in [0, 3, 10] {
+        for step in 0.. {
+            let (disk, mut written) = (MemoryDisk::new(step), 0);
+            run(&disk, &mut written, killed).unwrap();
+            disk.fail_after(step);
+            let done = run(&disk, &mut written, ALL);
+            let failed = disk.restart();
+            if failed {
+                run(&disk, &mut written, ALL).unwrap();
+            }
+            assert_eq!(files(&disk), expected, "killed after {killed}, no power at step {step}");
+            if !failed {
+                done.unwrap();
+                assert!(step > 30, "{step} steps are too few to tell");
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn rows_of_many_entries_are_synced_together() {
+    let disk = MemoryDisk::new(1);
+    let mut archive = open(&disk, vec![file("long.csv")], false).unwrap();
+    apply(&mut archive, 1, "a").unwrap();
+    let before = disk.syncs();
+    for index in 2..=8 {
+        apply(&mut archive, index, "b").unwrap();
+    }
+    assert_eq!(disk.syncs(), before);
+    archive.settle().unwrap();
+    archive.settle().unwrap();
+    assert_eq!(disk.syncs(), before + 3, "the file and both slots of the ledger");
+}
+
+#[test]
+fn rows_that_a_failed_sync_has_lost_are_written_again() {
+    let disk = MemoryDisk::new(1);
+    let mut archive = open(&disk, vec![file("long.csv")], true).unwrap();
+    for index in 1..=4 {
+        apply(&mut archive, index, "a").unwrap();
+    }
+    let written = files(&disk);
+    disk.forget_once();
+    archive.settle().unwrap();
+    assert_eq!(files(&disk), written);
+}
+
+#[test]
+fn who_takes_a_file_away_holds_up_nothing() {
+    let mut disk = MemoryDisk::new(1);
+    let mut archive = open(&disk, vec![file("long.csv")], false).unwrap();
+    apply(&mut archive, 1, "a").unwrap();
+    apply(&mut archive, 2, "b").unwrap();
+    disk.remove(Path::new("/base/long-2016-05-29-0000.csv")).unwrap();
+    archive.settle().unwrap();
+    apply(&mut archive, 3, "c").unwrap();
+    let left: Vec<_> = files(&disk).into_values().collect();
+    assert_eq!(left, [b"type,rcpt\r\nd,c\r\n"]);
+}
+
+#[test]
+fn rows_that_wait_to_be_synced_do_not_fill_the_memory() {
+    let disk = MemoryDisk::new(1);
+    let mut archive = open(&disk, vec![file("long.csv")], false).unwrap();
+    for index in 1..=8 {
+        apply(&mut archive, index, &"a".repeat(1 << 20)).unwrap();
+        let kept: usize = archive.unsynced.values().map(|(_, rows)| rows.len()).sum();
+        assert!(kept <= UNSYNCED_BYTES, "{kept}");
+    }
+}

@@ -1,0 +1,299 @@
+//! `privacy-policy`: rows that do not tell who their recipient is. Where local parts become hashes,
+//! rows about the same recipient still have the same one.
+//!
+//! What is hidden depends on the definition of the file and on the record alone, so every replica
+//! writes the same bytes.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use bytes::Bytes;
+use convoy_config::settings::Privacy as Configured;
+use convoy_message::Record;
+use convoy_message::address::unquoted;
+use data_encoding::HEXLOWER;
+use hmac::{Hmac, KeyInit, Mac};
+use sha2::Sha256;
+use siphasher::sip::SipHasher24;
+
+use crate::wire;
+use crate::wire::privacy::Method;
+
+/// Shorter words of a diagnostic are not taken for the name of a mailbox.
+const MIN_WORD_BYTES: usize = 3;
+
+/// Columns in which every address is a recipient's, if not always the one of the row.
+const OF_RECIPIENTS: &[&str] = &[
+    "header_To",
+    "header_Cc",
+    "header_Delivered-To",
+    "header_X-Original-To",
+    "arf_Original-Rcpt-To",
+    "arf_Removal-Recipient",
+];
+
+/// How the rows of a file hide recipients.
+pub(crate) struct Privacy(Method);
+
+/// Never prints a key.
+impl fmt::Debug for Privacy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Privacy")
+    }
+}
+
+/// The same for one row.
+pub(crate) struct Veil<'a> {
+    privacy: &'a Privacy,
+    /// Local part and domain of each name that the recipient has, in lower case.
+    names: Vec<(String, String)>,
+}
+
+/// The policy as the group's log carries it.
+pub(crate) fn describe(policy: &Configured) -> wire::Privacy {
+    let method = match policy {
+        Configured::Redacted(text) => Method::Text(text.clone()),
+        Configured::SipHash(key) => Method::SiphashKey(Bytes::copy_from_slice(key)),
+        Configured::HmacSha256(key) => Method::HmacSha256Key(Bytes::copy_from_slice(key)),
+    };
+    wire::Privacy { method: Some(method) }
+}
+
+impl Privacy {
+    /// None where recipients are told.
+    pub(crate) fn new(file: &wire::AcctFile) -> Option<Self> {
+        // A method that this program does not know hides all the same.
+        let unknown = || Method::Text("redacted".to_owned());
+        file.privacy.as_ref().map(|privacy| Self(privacy.method.clone().unwrap_or_else(unknown)))
+    }
+
+    /// For a row about this record.
+    pub(crate) fn veil(&self, record: &Record) -> Veil<'_> {
+        let original = record.orcpt.split_once(';').map_or("", |(_, address)| address);
+        let name = |address: &str| {
+            let (local, domain) = address.rsplit_once('@').unwrap_or((address, ""));
+            (local.to_ascii_lowercase(), domain.to_ascii_lowercase())
+        };
+        let own = [record.rcpt.as_str(), original].map(|address| name(&unquoted(address)));
+        let mut names: Vec<_> = own.into();
+        names.dedup();
+        names.retain(|(local, _)| !local.is_empty());
+        Veil { privacy: self, names }
+    }
+
+    /// What stands for a local part. Case does not matter, as to nearly every server, nor do quotes that
+    /// it can do without.
+    fn stand_in(&self, local: &str) -> String {
+        let local = unquoted(local).to_ascii_lowercase();
+        match &self.0 {
+            Method::Text(text) => text.clone(),
+            Method::SiphashKey(key) => {
+                let mut whole = [0; 16];
+                whole.iter_mut().zip(key.iter()).for_each(|(to, from)| *to = *from);
+                format!("{:016x}", SipHasher24::new_with_key(&whole).hash(local.as_bytes()))
+            }
+            Method::HmacSha256Key(key) => {
+                let mut mac =
+                    Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
+                mac.update(local.as_bytes());
+                HEXLOWER.encode(&mac.finalize().into_bytes())
+            }
+        }
+    }
+
+    fn address(&self, address: &str) -> String {
+        match address.rsplit_once('@') {
+            Some((local, domain)) => format!("{}@{domain}", self.stand_in(local)),
+            None => self.stand_in(address),
+        }
+    }
+
+    /// The text with every address in it hidden.
+    fn addresses(&self, text: &str) -> String {
+        let mut shown = String::with_capacity(text.len());
+        let mut rest = text;
+        while let Some((before, after)) = rest.split_once('@') {
+            let local = local_part(before);
+            shown += &before[..before.len() - local.len()];
+            if !local.is_empty() {
+                shown += &self.stand_in(local);
+            }
+            shown.push('@');
+            rest = after;
+        }
+        shown + rest
+    }
+}
+
+impl Veil<'_> {
+    /// A value of the row as it may be written.
+    pub(crate) fn over<'v>(&self, column: &str, value: Cow<'v, str>) -> Cow<'v, str> {
+        if value.is_empty() {
+            return value;
+        }
+        Cow::Owned(match column {
+            "rcpt" => self.privacy.address(&value),
+            "orcpt" => match value.split_once(';') {
+                Some((kind, address)) => format!("{kind};{}", self.privacy.address(address)),
+                None => self.privacy.address(&value),
+            },
+            "dsnDiag" => self.diagnostic(&value),
+            _ if OF_RECIPIENTS.iter().any(|name| name.eq_ignore_ascii_case(column)) => {
+                self.privacy.addresses(&value)
+            }
+            _ => {
+                let hide = |text: String, (local, domain): &(String, String)| {
+                    self.replace(&text, local, |before, after| is_of(before, after, domain))
+                };
+                self.names.iter().fold(value.into_owned(), hide)
+            }
+        })
+    }
+
+    /// Servers repeat whom they refuse, and to whom they forwarded. Some name the mailbox alone, which
+    /// is looked for behind the code.
+    fn diagnostic(&self, text: &str) -> String {
+        let shown = self.privacy.addresses(text);
+        let said = shown.find(';').map_or(shown.as_str(), |end| &shown[end + 1..]);
+        let words = said.trim_start_matches(|c: char| c.is_ascii_digit());
+        let code = &shown[..shown.len() - words.len()];
+        let long = self.names.iter().filter(|(local, _)| local.len() >= MIN_WORD_BYTES);
+        let hide =
+            |text: String, (local, _): &(String, String)| self.replace(&text, local, is_word);
+        format!("{code}{}", long.fold(words.to_owned(), hide))
+    }
+
+    /// Replaces a local part where what stands before and behind it, in lower case, `fits`.
+    fn replace(&self, text: &str, local: &str, fits: impl Fn(&str, &str) -> bool) -> String {
+        let lower = text.to_ascii_lowercase();
+        let (mut shown, mut done) = (String::with_capacity(text.len()), 0);
+        for (at, _) in lower.match_indices(local) {
+            let end = at + local.len();
+            if fits(&lower[..at], &lower[end..]) {
+                shown += &text[done..at];
+                shown += &self.privacy.stand_in(local);
+                done = end;
+            }
+        }
+        shown + &text[done..]
+    }
+}
+
+/// Does the domain follow, as in addresses, or in return paths that name the recipient behind words of
+/// their own?
+fn is_of(before: &str, after: &str, domain: &str) -> bool {
+    let follows =
+        |sign: char| after.strip_prefix(sign).is_some_and(|rest| rest.starts_with(domain));
+    (begins(before) && follows('@')) || (!domain.is_empty() && follows('='))
+}
+
+/// Does it stand alone? A dot may end the sentence.
+fn is_word(before: &str, after: &str) -> bool {
+    begins(before) && !after.strip_prefix('.').unwrap_or(after).starts_with(is_of_word)
+}
+
+fn begins(before: &str) -> bool {
+    !before.ends_with(|c: char| is_of_word(c) || c == '.')
+}
+
+fn is_of_word(c: char) -> bool {
+    c.is_alphanumeric() || c == '_'
+}
+
+/// The local part at the end of what stands before an `@`. An apostrophe may be in it, and before it.
+fn local_part(before: &str) -> &str {
+    if let Some(quoted) = before.strip_suffix('"') {
+        return &before[quoted.rfind('"').unwrap_or(0)..];
+    }
+    let start = before.trim_end_matches(is_in_local_part).len();
+    before[start..].trim_start_matches('\'')
+}
+
+fn is_in_local_part(c: char) -> bool {
+    !c.is_whitespace() && !"<>()[]{}:;,\"`".contains(c)
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_base::clock::Timestamp;
+    use convoy_message::RecordType;
+
+    use super::*;
+
+    fn privacy(policy: &Configured) -> Privacy {
+        let privacy = Some(describe(policy));
+        Privacy::new(&wire::AcctFile { privacy, ..wire::AcctFile::default() }).unwrap()
+    }
+
+    #[test]
+    fn hashes_are_those_of_the_papers() {
+        // SipHash-2-4 of the bytes 0 to 7 under the key 0 to 15, from its authors' test vectors.
+        let key = std::array::from_fn(|n| u8::try_from(n).unwrap());
+        let input: String = (0..8u8).map(char::from).collect();
+        assert_eq!(privacy(&Configured::SipHash(key)).stand_in(&input), "93f5f5799a932462");
+        // RFC 4231, test case 2, whose letters are all small.
+        let hmac = privacy(&Configured::HmacSha256(b"Jefe".to_vec()));
+        assert_eq!(
+            hmac.stand_in("what do ya want for nothing?"),
+            "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843"
+        );
+        assert_eq!(hmac.stand_in("Ann"), hmac.stand_in("ann"));
+        assert_eq!(hmac.stand_in("\"a..b\""), hmac.stand_in("a..b"));
+    }
+
+    #[test]
+    fn quotes_that_are_put_around_a_recipient_hide_with_it() {
+        let privacy = privacy(&Configured::Redacted("X".to_owned()));
+        for rcpt in ["ann..lee@b.example", "\"ann..lee\"@b.example"] {
+            let record =
+                Record { rcpt: rcpt.into(), ..Record::new(RecordType::Bounce, Timestamp(0)) };
+            for (column, value, expected) in [
+                ("rcpt", rcpt, "X@b.example"),
+                ("orig", "news-ann..lee=b.example@a.example", "news-X=b.example@a.example"),
+                (
+                    "dsnDiag",
+                    "smtp;550 <\"Ann..Lee\"@b.example>: no ann..lee here",
+                    "smtp;550 <X@b.example>: no X here",
+                ),
+            ] {
+                let shown = privacy.veil(&record).over(column, Cow::Borrowed(value));
+                assert_eq!(shown, expected, "{column} {value}");
+            }
+        }
+    }
+
+    #[test]
+    fn rows_do_not_tell_who_the_recipient_is() {
+        let privacy = privacy(&Configured::Redacted("X".to_owned()));
+        let record = Record {
+            rcpt: "Ann.Lee@b.example".into(),
+            orcpt: "rfc822;info@shop.example".into(),
+            ..Record::new(RecordType::Bounce, Timestamp(0))
+        };
+        for (column, value, expected) in [
+            ("rcpt", "Ann.Lee@b.example", "X@b.example"),
+            ("rcpt", "", ""),
+            ("rcpt", "root", "X"),
+            ("orcpt", "rfc822;info@shop.example", "rfc822;X@shop.example"),
+            ("orig", "news-ann.lee=b.example@a.example", "news-X=b.example@a.example"),
+            ("orig", "news_ann.lee=b.example@a.example", "news_X=b.example@a.example"),
+            ("orig", "news@a.example", "news@a.example"),
+            ("orig", "joann.lee@b.example", "joann.lee@b.example"),
+            ("header_To", "\"Lee\" <ANN.LEE@B.example>", "\"Lee\" <X@B.example>"),
+            ("header_to", "o'neil@c.example, \"a b\"@c.example", "X@c.example, X@c.example"),
+            ("envId", "info", "info"),
+            (
+                "dsnDiag",
+                "smtp;550 5.1.1 <ann.lee@b.example>: no Ann.Lee, try a@c.example",
+                "smtp;550 5.1.1 <X@b.example>: no X, try X@c.example",
+            ),
+            ("dsnDiag", "smtp;550 unknown user ann.lee.", "smtp;550 unknown user X."),
+            ("dsnDiag", "smtp;550-ann.lee is 'bob@b.example'", "smtp;550-X is 'X@b.example'"),
+            ("dsnDiag", "x-pmta;ann.lee is late", "x-pmta;X is late"),
+            ("dsnDiag", "smtp;550 see information", "smtp;550 see information"),
+        ] {
+            let shown = privacy.veil(&record).over(column, Cow::Borrowed(value));
+            assert_eq!(shown, expected, "{column} {value}");
+        }
+    }
+}

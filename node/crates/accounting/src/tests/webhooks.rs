@@ -1,0 +1,134 @@
+//! Records on their way to a web server that behaves as told.
+
+use super::*;
+use crate::{Answer, Batch, WebServers, wire};
+
+/// A web server that refuses what has a certain text, and answers everything else alike.
+#[derive(Default)]
+struct Server {
+    status: AtomicU64,
+    unwanted: Mutex<Option<String>>,
+    tries: AtomicU64,
+    taken: Mutex<Vec<Batch>>,
+}
+
+impl Server {
+    fn answering(status: u64) -> Arc<Self> {
+        Arc::new(Self { status: AtomicU64::new(status), ..Self::default() })
+    }
+
+    /// Recipients in the batches that it has, in the order in which they came.
+    fn recipients(&self) -> Vec<String> {
+        let taken = self.taken.lock();
+        let mut recipients = Vec::new();
+        for batch in &*taken {
+            let mut reader = csv::Reader::from_reader(&batch.body[..]);
+            recipients.extend(reader.records().map(|row| row.unwrap()[1].to_owned()));
+        }
+        recipients
+    }
+}
+
+impl WebServers for Server {
+    fn post<'a>(&'a self, path: &'a str, batch: Batch) -> BoxFuture<'a, Result<Answer, String>> {
+        assert_eq!(path, "acct.csv");
+        self.tries.fetch_add(1, Ordering::SeqCst);
+        let unwanted = self.unwanted.lock().clone();
+        let text = String::from_utf8(batch.body.to_vec()).unwrap();
+        let status = match self.status.load(Ordering::SeqCst) {
+            _ if unwanted.is_some_and(|unwanted| text.contains(&unwanted)) => 422,
+            status => status,
+        };
+        if status == 0 {
+            return async { Err("https://hook.example/: no connection".to_owned()) }.boxed();
+        }
+        if status == 200 {
+            self.taken.lock().push(batch);
+        }
+        let text = format!("https://hook.example/: {status}");
+        let answer = Answer { status: status as u16, text, retry_after: None };
+        async { Ok(answer) }.boxed()
+    }
+}
+
+async fn start(server: &Arc<Server>) -> Node {
+    let file = wire::AcctFile { post_interval_s: Some(300), retry_interval_ms: 5, ..definition() };
+    Node::start_with(file, Arc::clone(server) as _).await
+}
+
+/// A row that is a batch of its own.
+async fn batch(node: &Node, index: u64) {
+    node.rows.add(partition(0), index, 1);
+    node.drained().await;
+    node.accounting.rotate(None).await.unwrap();
+}
+
+/// Waits until posting stands as wanted.
+async fn until(node: &Node, wanted: impl Fn(&PostFigures) -> bool) -> PostFigures {
+    let looking = async {
+        loop {
+            let posts = node.accounting.status().await.posts;
+            if let Some(figures) = posts.get("acct.csv").filter(|figures| wanted(figures)) {
+                return figures.clone();
+            }
+            tokio::task::yield_now().await;
+        }
+    };
+    let found = timeout(LONG, looking).await;
+    found.unwrap_or_else(|_| panic!("posting does not get there"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_was_away_gets_every_batch_in_order() {
+    let server = Server::answering(0);
+    let node = start(&server).await;
+    for index in 1..=3 {
+        batch(&node, index).await;
+    }
+    let figures = until(&node, |f| f.waiting == 3 && f.failing.is_some()).await;
+    assert_eq!(figures.failing.unwrap().1, "https://hook.example/: no connection");
+    server.status.store(503, Ordering::SeqCst);
+    let tries = server.tries.load(Ordering::SeqCst);
+    until(&node, |_| server.tries.load(Ordering::SeqCst) > tries + 1).await;
+    assert_eq!(node.written().len(), 3, "nothing goes before it is taken");
+    server.status.store(200, Ordering::SeqCst);
+    until(&node, |f| f.posted == 3 && f.waiting == 0 && f.failing.is_none()).await;
+    assert_eq!(server.recipients(), ["p0.1.0", "p0.2.0", "p0.3.0"]);
+    assert_eq!(node.written(), [""; 0]);
+    let keys: Vec<String> = server.taken.lock().iter().map(|batch| batch.key.clone()).collect();
+    assert!(keys[0].ends_with("-0000.csv") && keys[0] != keys[1], "{keys:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_that_is_refused_holds_up_no_other() {
+    let server = Server::answering(200);
+    *server.unwanted.lock() = Some("p0.1.0".to_owned());
+    let node = start(&server).await;
+    for index in 1..=3 {
+        batch(&node, index).await;
+    }
+    let figures = until(&node, |f| f.posted == 2 && f.waiting == 1).await;
+    assert_eq!(figures.failing.unwrap().1, "https://hook.example/: 422");
+    assert_eq!(node.written(), ["p0.1.0"]);
+    *server.unwanted.lock() = None;
+    until(&node, |f| f.waiting == 0 && f.failing.is_none()).await;
+    assert_eq!(server.recipients(), ["p0.2.0", "p0.3.0", "p0.1.0"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_collector_posts_what_the_last_one_left() {
+    let (away, server) = (Server::answering(0), Server::answering(200));
+    let (first, next) = (start(&away).await, start(&server).await);
+    next.group.leads.store(false, Ordering::SeqCst);
+    batch(&first, 1).await;
+    until(&first, |f| f.failing.is_some()).await;
+    next.group.follow(&first.group);
+    assert_eq!(next.written(), ["p0.1.0"]);
+    first.group.leads.store(false, Ordering::SeqCst);
+    next.group.leads.store(true, Ordering::SeqCst);
+    until(&next, |f| f.posted == 1).await;
+    assert_eq!(server.recipients(), ["p0.1.0"]);
+    // The old one removes its copy when it hears of it.
+    first.group.follow(&next.group);
+    assert_eq!(first.written(), [""; 0]);
+}

@@ -1,0 +1,4 @@
+//! Admin commands for accounting: status and search.
+
+pub(crate) mod rows;
+pub(crate) mod status;

@@ -1,0 +1,58 @@
+//! Checks the content of a backup before anything of it is proposed. Pure.
+//!
+//! A committed row that the state machine cannot read stops every node, and a checksum only shows that
+//! a file is unchanged, not that a node wrote it.
+
+use convoy_base::DAYS_MAX;
+use convoy_config::Bundle;
+use convoy_proto::storage as proto;
+use convoy_state::meta::model::throttle::read as read_word;
+use convoy_state::meta::model::{BrokenHost, Configuration, OperatorPass, ReplicationFactor};
+use convoy_state::meta::queue_pattern::QueuePattern;
+use prost::Message;
+
+use super::Backup;
+
+/// The largest single item: a configuration of 2 MiB, with its names and its comment.
+pub(super) const ITEM_BYTES: usize = (2 << 20) + (64 << 10);
+
+/// The first defect of a backup.
+pub(super) fn check(backup: &Backup) -> Result<(), String> {
+    let voters = backup.replication_factor;
+    if voters != 0 && ReplicationFactor::new(voters).is_none() {
+        return Err(format!("a replication factor of {voters} is not supported"));
+    }
+    let is_pattern = |pattern: &str| QueuePattern::parse(pattern).is_ok();
+    each("configuration", &backup.configurations, |row| {
+        (1..u64::from(u32::MAX)).contains(&row.version)
+            && Bundle::new(Configuration::from(row.clone()).files).is_ok()
+    })?;
+    each("paused queue", &backup.paused_queues, |pattern| is_pattern(pattern))?;
+    each("paused job", &backup.paused_jobs, |_| true)?;
+    each("back-off or source setting", &backup.restraints, |row| {
+        is_pattern(&row.queues) && read_word(row.clone()).is_ok()
+    })?;
+    each("warm-up count", &backup.warm_ups, is_warm_up)?;
+    each("MTA-STS policy", &backup.sts_policies, |_| true)?;
+    each("host with broken TLS", &backup.broken_tls, |row| BrokenHost::read(row.clone()).is_ok())?;
+    each("TLS report", &backup.tls_days, |_| true)?;
+    each("operator", &backup.operators, |row| {
+        !row.serial.is_empty() && OperatorPass::read(row.clone()).is_ok()
+    })
+}
+
+fn is_warm_up(row: &proto::WarmUp) -> bool {
+    (1..=DAYS_MAX).contains(&row.schedule.len()) && row.first_day <= row.day
+}
+
+fn each<M: Message>(what: &str, items: &[M], is_valid: impl Fn(&M) -> bool) -> Result<(), String> {
+    for (number, item) in (1..).zip(items) {
+        if item.encoded_len() > ITEM_BYTES {
+            return Err(format!("{what} {number} is larger than {ITEM_BYTES} bytes"));
+        }
+        if !is_valid(item) {
+            return Err(format!("{what} {number} is malformed"));
+        }
+    }
+    Ok(())
+}

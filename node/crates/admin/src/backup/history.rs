@@ -1,0 +1,74 @@
+//! Which versions of the configuration a restore adds, and under which numbers. Pure.
+//!
+//! The saved active version is added first, with a number that leaves room for the saved history below
+//! it. The history is then filled in without ever becoming active, so no mail goes by an old version.
+//! A cluster without any version keeps the saved numbers.
+
+use convoy_proto::storage as proto;
+use convoy_proto::storage::cluster_change::{Kind, Restore};
+use convoy_state::meta::apply::members::VERSIONS;
+use convoy_state::meta::model::Change;
+
+/// The versions that a restore adds.
+#[derive(Debug, Default)]
+pub struct Versions {
+    /// The number of the version that is active before the restore; 0 for none.
+    before: u64,
+    /// The number of the one that is active after it.
+    after: u64,
+    active: Option<proto::Configuration>,
+    /// Newest first.
+    earlier: Vec<proto::Configuration>,
+}
+
+impl Versions {
+    /// Both lists are oldest first.
+    pub(super) fn new(saved: &[proto::Configuration], current: &[proto::Configuration]) -> Self {
+        let before = current.last().map_or(0, |active| active.version);
+        let Some((last, history)) = saved.split_last() else { return Self::default() };
+        let is_known = |row: &&proto::Configuration| current.iter().any(|has| is_same(has, row));
+        let missing: Vec<_> = history.iter().rev().filter(|row| !is_known(row)).collect();
+        let is_active = current.last().is_some_and(|active| is_same(active, last));
+        let after =
+            if is_active { before } else { last.version.max(before + missing.len() as u64 + 1) };
+        let is_free = |number: &u64| current.iter().all(|has| has.version != *number);
+        // Older versions would be dropped from the history at once.
+        let numbers = (1..after).rev().take(VERSIONS - 1).filter(is_free);
+        let numbered =
+            |row: &proto::Configuration, version| proto::Configuration { version, ..row.clone() };
+        let earlier = missing.into_iter().zip(numbers).map(|(row, n)| numbered(row, n)).collect();
+        Self { before, after, active: (!is_active).then(|| numbered(last, after)), earlier }
+    }
+
+    /// The version that becomes active, unless it is active already.
+    #[must_use]
+    pub const fn active(&self) -> Option<&proto::Configuration> {
+        self.active.as_ref()
+    }
+
+    /// The change that makes it active. It is refused if another version was pushed meanwhile.
+    #[must_use]
+    pub fn activation(&self) -> Option<Change> {
+        self.active.as_ref().map(|row| change(self.before, row))
+    }
+
+    /// The changes that add the history, to be proposed after the activation.
+    pub fn history(&self) -> impl Iterator<Item = Change> + '_ {
+        self.earlier.iter().map(|row| change(self.after, row))
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.earlier.len() + usize::from(self.active.is_some())
+    }
+}
+
+/// Are these the same push, whatever their numbers?
+fn is_same(a: &proto::Configuration, b: &proto::Configuration) -> bool {
+    (a.pushed_at, &a.author, &a.comment, &a.files) == (b.pushed_at, &b.author, &b.comment, &b.files)
+}
+
+fn change(expected_version: u64, row: &proto::Configuration) -> Change {
+    let configuration = Some(row.clone());
+    let restore = Restore { expected_version, configuration, ..Restore::default() };
+    Change(proto::ClusterChange { kind: Some(Kind::Restore(restore)) })
+}

@@ -1,0 +1,278 @@
+//! What a restore has to change: the difference between a backup and the current state. Pure.
+//!
+//! A restore adds and overwrites, but removes nothing. Items that have expired since the backup are
+//! left out. A plan made after a complete restore is empty.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use convoy_base::clock::Timestamp;
+use convoy_proto::storage as proto;
+use convoy_proto::storage::cluster_change as command;
+use convoy_proto::storage::cluster_change::Kind as Command;
+use convoy_state::meta::apply::tls::is_kept as is_kept_tls_day;
+use convoy_state::meta::apply::warm_up::{is_kept as is_kept_warm_up, merged as merged_warm_up};
+use convoy_state::meta::model::tls::day_of;
+use convoy_state::meta::model::{Change, ReplicationFactor, Serial};
+use convoy_state::meta::pause::{Switch, SwitchChange, Turn};
+use convoy_state::meta::queue_pattern::QueuePattern;
+use prost::Message;
+
+use super::{Backup, Versions};
+
+/// A command holds at most this many bytes and items, or one item that is larger.
+pub(super) const BATCH_BYTES: usize = 512 << 10;
+const BATCH_ITEMS: usize = 500;
+
+/// The kinds of items in a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// Versions of the shared configuration.
+    Configurations,
+    /// Patterns of paused queues.
+    PausedQueues,
+    /// Paused jobs.
+    PausedJobs,
+    /// Back-off modes and disabled source addresses.
+    Restraints,
+    /// Counts of cold virtual MTAs, by domain.
+    WarmUps,
+    /// Cached MTA-STS policies.
+    StsPolicies,
+    /// Hosts whose TLS is broken.
+    BrokenTls,
+    /// Counts and state of TLS reports, by day and domain.
+    TlsReports,
+    /// Credentials of operators, and their revocations.
+    Operators,
+    /// The replication factor, if it was ever set.
+    ReplicationFactor,
+}
+
+impl Kind {
+    /// The key for programs and the name for people.
+    #[must_use]
+    pub const fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Configurations => ("configurations", "configuration versions"),
+            Self::PausedQueues => ("pausedQueues", "paused queues"),
+            Self::PausedJobs => ("pausedJobs", "paused jobs"),
+            Self::Restraints => ("backoffAndSources", "back-off and source settings"),
+            Self::WarmUps => ("warmUps", "warm-up counts"),
+            Self::StsPolicies => ("stsPolicies", "MTA-STS policies"),
+            Self::BrokenTls => ("brokenTls", "hosts with broken TLS"),
+            Self::TlsReports => ("tlsReports", "TLS reports"),
+            Self::Operators => ("operators", "operator credentials"),
+            Self::ReplicationFactor => ("replicationFactor", "replication factor"),
+        }
+    }
+}
+
+/// Numbers of items by kind.
+pub type Counts = BTreeMap<Kind, usize>;
+
+/// The changes of a restore.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// Pauses.
+    pub switches: Vec<SwitchChange>,
+    /// The changes for all kinds without a field of their own, in the order in which it is to be proposed.
+    pub changes: Vec<Change>,
+    /// The configuration and its history.
+    pub versions: Versions,
+    /// The replication factor, if it differs.
+    pub replication_factor: Option<ReplicationFactor>,
+    /// The items that differ.
+    pub counts: Counts,
+    /// Operators with valid credentials of another cluster, as `NAME (ROLE)`.
+    pub operators_to_renew: BTreeSet<String>,
+}
+
+impl Plan {
+    /// The numbers of items in a backup.
+    #[must_use]
+    pub fn contents(backup: &Backup) -> Counts {
+        Counts::from([
+            (Kind::Configurations, backup.configurations.len()),
+            (Kind::PausedQueues, backup.paused_queues.len()),
+            (Kind::PausedJobs, backup.paused_jobs.len()),
+            (Kind::Restraints, backup.restraints.len()),
+            (Kind::WarmUps, backup.warm_ups.len()),
+            (Kind::StsPolicies, backup.sts_policies.len()),
+            (Kind::BrokenTls, backup.broken_tls.len()),
+            (Kind::TlsReports, backup.tls_days.len()),
+            (Kind::Operators, backup.operators.len()),
+            (Kind::ReplicationFactor, usize::from(backup.replication_factor != 0)),
+        ])
+    }
+
+    /// What `saved`, which has been checked, has to change in `current` at the time `now`.
+    #[must_use]
+    pub fn new(saved: &Backup, current: &Backup, now: Timestamp) -> Self {
+        let versions = Versions::new(&saved.configurations, &current.configurations);
+        let counts = Counts::from([(Kind::Configurations, versions.count())]);
+        let mut plan = Self { versions, counts, ..Self::default() };
+        let queues = (&saved.paused_queues[..], &current.paused_queues[..]);
+        plan.pauses(Kind::PausedQueues, Switch::PausedQueues, queues);
+        plan.pauses(
+            Kind::PausedJobs,
+            Switch::PausedJobs,
+            (&saved.paused_jobs, &current.paused_jobs),
+        );
+        plan.restraints(saved, current);
+        plan.warm_ups(saved, current, day_of(now));
+        plan.sts_policies(saved, current, now);
+        plan.broken_tls(saved, current, now);
+        plan.tls_days(saved, current, day_of(now));
+        plan.operators(saved, current, now);
+        let in_effect = ReplicationFactor::new(current.replication_factor).unwrap_or_default();
+        plan.replication_factor =
+            ReplicationFactor::new(saved.replication_factor).filter(|saved| *saved != in_effect);
+        plan.counts.insert(Kind::ReplicationFactor, plan.replication_factor.iter().count());
+        plan
+    }
+
+    fn pauses(&mut self, kind: Kind, switch: Switch, (saved, current): (&[String], &[String])) {
+        let missing: Vec<_> = saved.iter().filter(|what| !current.contains(what)).collect();
+        self.counts.insert(kind, missing.len());
+        let pause = |what: &String| SwitchChange { switch, turn: Turn::On, what: what.clone() };
+        self.switches.extend(missing.into_iter().map(pause));
+    }
+
+    /// A later setting overrides an earlier one, so if any differs, all are repeated in their order.
+    fn restraints(&mut self, saved: &Backup, current: &Backup) {
+        let has = by_key(&current.restraints, |row| (row.source.clone(), row.queues.clone()));
+        let mut rows = effective_restraints(&saved.restraints);
+        let differs = |row: &&proto::Restraint| {
+            let known = has.get(&(row.source.clone(), row.queues.clone()));
+            known.is_none_or(|known| {
+                proto::Restraint { index: row.index, ..(*known).clone() } != **row
+            })
+        };
+        let different = rows.iter().filter(differs).count();
+        if different == 0 {
+            rows.clear();
+        }
+        self.add(Kind::Restraints, rows, |rows| {
+            let said = |row| command::Said { word: Some(row), instead_of: None };
+            Command::Restrain(command::Restrain { said: rows.into_iter().map(said).collect() })
+        });
+        self.counts.insert(Kind::Restraints, different);
+    }
+
+    fn warm_ups(&mut self, saved: &Backup, current: &Backup, today: u32) {
+        let key = |row: &proto::WarmUp| (row.domain.clone(), row.vmta.clone());
+        let has = by_key(&current.warm_ups, key);
+        let rows = select(&saved.warm_ups, |row| {
+            let adds = |known: &&proto::WarmUp| merged_warm_up(known, row) != **known;
+            is_kept_warm_up(row, today) && has.get(&key(row)).is_none_or(adds)
+        });
+        self.add(Kind::WarmUps, rows, |warm_ups| {
+            Command::Restore(command::Restore { warm_ups, ..Default::default() })
+        });
+    }
+
+    fn sts_policies(&mut self, saved: &Backup, current: &Backup, now: Timestamp) {
+        let has = by_key(&current.sts_policies, |row| row.domain.clone());
+        let rows = select(&saved.sts_policies, |row| {
+            let is_newer = has.get(&row.domain).is_none_or(|has| has.fetched_at < row.fetched_at);
+            row.expires_at > now.0 && is_newer
+        });
+        self.add(Kind::StsPolicies, rows, |policies| {
+            Command::StsPolicies(command::StsPolicies { policies, forget: String::new() })
+        });
+    }
+
+    fn broken_tls(&mut self, saved: &Backup, current: &Backup, now: Timestamp) {
+        let key = |row: &proto::BrokenHost| (row.host.clone(), row.verifies);
+        let has = by_key(&current.broken_tls, key);
+        let rows = select(&saved.broken_tls, |row| {
+            row.until > now.0 && has.get(&key(row)).is_none_or(|has| has.until < row.until)
+        });
+        self.add(Kind::BrokenTls, rows, |hosts| {
+            Command::BrokenTls(command::BrokenTls { hosts, forget: String::new() })
+        });
+    }
+
+    /// Counts are never added up: a second restore would count the same sessions again.
+    fn tls_days(&mut self, saved: &Backup, current: &Backup, today: u32) {
+        let key = |row: &proto::TlsDay| (row.day, row.domain.clone());
+        let has = by_key(&current.tls_days, key);
+        let rows = select(&saved.tls_days, |row| {
+            is_kept_tls_day(row.day, today) && !has.contains_key(&key(row))
+        });
+        self.add(Kind::TlsReports, rows, |tls_days| {
+            Command::Restore(command::Restore { tls_days, ..Default::default() })
+        });
+    }
+
+    /// Credentials are valid only in the cluster whose CA has signed them.
+    fn operators(&mut self, saved: &Backup, current: &Backup, now: Timestamp) {
+        let has = by_key(&current.operators, |row| row.serial.clone());
+        let before = self.changes.len();
+        for row in saved.operators.iter().filter(|row| row.expires_at > now.0) {
+            let is_revoked = row.revoked_at != 0;
+            if saved.cluster_id != current.cluster_id {
+                if !is_revoked {
+                    self.operators_to_renew.insert(format!("{} ({})", row.name, row.role));
+                }
+                continue;
+            }
+            match has.get(&row.serial) {
+                None => self.changes.push(change(Command::AddPass(row.clone()))),
+                Some(known) if is_revoked && known.revoked_at == 0 => {
+                    self.changes.push(Change::revoke_serial(&Serial(row.serial.to_vec())));
+                }
+                Some(_) => {}
+            }
+        }
+        self.counts.insert(Kind::Operators, self.changes.len() - before);
+    }
+
+    /// Adds the commands that carry `rows`, split by bytes and by number.
+    fn add<M: Message>(&mut self, kind: Kind, rows: Vec<M>, command: impl Fn(Vec<M>) -> Command) {
+        self.counts.insert(kind, rows.len());
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for row in rows {
+            let size = row.encoded_len();
+            if !batch.is_empty() && (bytes + size > BATCH_BYTES || batch.len() == BATCH_ITEMS) {
+                self.changes.push(change(command(std::mem::take(&mut batch))));
+                bytes = 0;
+            }
+            bytes += size;
+            batch.push(row);
+        }
+        if !batch.is_empty() {
+            self.changes.push(change(command(batch)));
+        }
+    }
+}
+
+/// The restraints in the order in which they were set. One that frees a queue is kept only as an
+/// exception to an earlier pattern.
+fn effective_restraints(all: &[proto::Restraint]) -> Vec<proto::Restraint> {
+    let pattern = |row: &proto::Restraint| QueuePattern::parse(&row.queues).ok();
+    let holding = all.iter().filter(|row| row.holds).filter_map(|row| Some((row, pattern(row)?)));
+    let open: Vec<_> = holding.filter(|(_, pattern)| pattern.is_open()).collect();
+    let is_exception = |row: &proto::Restraint| {
+        pattern(row).is_some_and(|own| {
+            open.iter().any(|(held, pattern)| {
+                held.source == row.source && held.index < row.index && pattern.touches(&own)
+            })
+        })
+    };
+    let mut rows = select(all, |row| row.holds || is_exception(row));
+    rows.sort_by_key(|row| row.index);
+    rows
+}
+
+fn select<M: Clone>(rows: &[M], is_wanted: impl Fn(&M) -> bool) -> Vec<M> {
+    rows.iter().filter(|row| is_wanted(row)).cloned().collect()
+}
+
+fn by_key<M, K: Ord>(rows: &[M], key: impl Fn(&M) -> K) -> BTreeMap<K, &M> {
+    rows.iter().map(|row| (key(row), row)).collect()
+}
+
+const fn change(command: Command) -> Change {
+    Change(proto::ClusterChange { kind: Some(command) })
+}

@@ -1,0 +1,213 @@
+//! `mtactl backup` and `mtactl restore`: the service `Backups`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_config::Bundle;
+use convoy_proto::admin::{
+    ConfigMember, ConfigOutcome, ConfigPushReply, SetReplicationFactorRequest,
+};
+use convoy_proto::backup as proto;
+use convoy_proto::backup::backups_server::{Backups, BackupsServer};
+use convoy_state::api::Export;
+use convoy_state::meta::model::{Changed, Configuration, ReplicationFactor};
+use tonic::{Code, Request, Status};
+
+use super as backup;
+use super::{Backup, Counts, MAX_FILE_BYTES, Plan, RESTORE_LEVEL, Versions};
+use crate::cluster::bootstrap;
+use crate::config::push;
+use crate::node::control::is_valid;
+use crate::rpc::caller;
+use crate::rpc::reply::{Reply, not_recorded, refused, reply};
+use crate::{LOCAL_KEY, Ports};
+
+/// How long this node may take to catch up with the meta group.
+const CATCH_UP: Duration = Duration::from_secs(15);
+/// What a request holds besides the file.
+const REQUEST_OVERHEAD: usize = 1024;
+
+/// The service. On the cluster listener it is for administrators only.
+pub struct Service {
+    ports: Arc<Ports>,
+    queue: Arc<dyn Export>,
+}
+
+/// The service as tonic serves it.
+#[must_use]
+pub fn server(ports: Arc<Ports>, queue: Arc<dyn Export>) -> BackupsServer<Service> {
+    BackupsServer::new(Service { ports, queue })
+        .max_decoding_message_size(MAX_FILE_BYTES + REQUEST_OVERHEAD)
+}
+
+#[tonic::async_trait]
+impl Backups for Service {
+    async fn save(&self, request: Request<proto::SaveRequest>) -> Reply<proto::SaveReply> {
+        let is_local = request.metadata().contains_key(LOCAL_KEY);
+        let who = caller::name(&request).await;
+        reply(self.make(is_local, who)).await
+    }
+
+    async fn restore(&self, request: Request<proto::RestoreRequest>) -> Reply<proto::RestoreReply> {
+        let who = caller::name(&request).await;
+        reply(self.bring_back(request.into_inner(), who)).await
+    }
+}
+
+impl Service {
+    async fn make(&self, is_local: bool, who: String) -> Result<proto::SaveReply, Status> {
+        if !is_local {
+            let hint =
+                "; `mtactl --local backup` saves what this node has, which can be out of date";
+            self.catch_up(hint).await?;
+        }
+        let state = self.export().await?;
+        let saved = counts(Plan::contents(&state));
+        let file = off_thread(move || backup::encode(&state)).await?;
+        let file = file.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        tracing::info!("a backup of {} bytes was made for {who}", file.len());
+        Ok(proto::SaveReply { file: file.into(), saved })
+    }
+
+    async fn bring_back(
+        &self,
+        request: proto::RestoreRequest,
+        who: String,
+    ) -> Result<proto::RestoreReply, Status> {
+        let proto::RestoreRequest { file, skip_unreachable } = request;
+        let saved = Arc::new(off_thread(move || backup::decode(&file)).await?.map_err(refused)?);
+        let plan = self.plan(&saved).await?;
+        self.check_level()?;
+        let mut reply = proto::RestoreReply { made_at: saved.made_at, ..Default::default() };
+        reply.configuration = self.verify(&plan.versions, skip_unreachable).await?;
+        if reply.configuration.as_ref().is_some_and(|c| c.outcome() != ConfigOutcome::Acceptable) {
+            return Ok(reply);
+        }
+        tracing::info!("{who} restores a backup");
+        // Pauses and limits come first: a new cluster accepts mail as soon as it has a configuration.
+        for switch in plan.switches {
+            self.queue.switch(switch).await.map_err(not_recorded)?;
+        }
+        for change in plan.changes {
+            self.queue.change(change).await.map_err(not_recorded)?;
+        }
+        self.add_versions(&plan.versions, reply.configuration.as_mut()).await?;
+        if let Some(factor) = plan.replication_factor {
+            reply.replication_factor_refused = self.set_factor(factor).await?.unwrap_or_default();
+        }
+        // The state machine drops what exceeds its limits, so the result is read back.
+        let left = self.plan(&saved).await?.counts;
+        let done = |(kind, planned): (_, usize)| {
+            (kind, planned.saturating_sub(left.get(&kind).copied().unwrap_or_default()))
+        };
+        reply.restored = counts(plan.counts.into_iter().map(done).collect());
+        reply.not_restored = counts(left);
+        reply.operators_to_renew = plan.operators_to_renew.into_iter().collect();
+        Ok(reply)
+    }
+
+    /// What the backup has to change in the cluster as it is now.
+    async fn plan(&self, saved: &Arc<Backup>) -> Result<Plan, Status> {
+        self.catch_up("").await?;
+        let (saved, current, now) = (Arc::clone(saved), self.export().await?, self.queue.now());
+        off_thread(move || Plan::new(&saved, &current, now)).await
+    }
+
+    fn check_level(&self) -> Result<(), Status> {
+        if self.queue.cluster().borrow().level >= RESTORE_LEVEL {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(format!(
+            "nothing was changed: a restore needs cluster level {RESTORE_LEVEL}; `mtactl cluster \
+             upgrade --finish` raises it"
+        )))
+    }
+
+    /// Has every member check the configuration that is to become active, if there is one.
+    async fn verify(
+        &self,
+        versions: &Versions,
+        skip_unreachable: bool,
+    ) -> Result<Option<ConfigPushReply>, Status> {
+        let Some(active) = versions.active() else { return Ok(None) };
+        let bundle = Bundle::new(Configuration::from(active.clone()).files).map_err(refused)?;
+        let cluster = self.queue.cluster().borrow().clone();
+        let members = push::verify_everywhere(&self.ports, &cluster, &bundle).await;
+        let outcome = verdict(&members, skip_unreachable).into();
+        Ok(Some(ConfigPushReply { outcome, version: active.version, members, missing: Vec::new() }))
+    }
+
+    /// Activates the saved configuration, notes the result in `pushed`, and adds the history.
+    async fn add_versions(
+        &self,
+        versions: &Versions,
+        pushed: Option<&mut ConfigPushReply>,
+    ) -> Result<(), Status> {
+        if let Some((activation, pushed)) = versions.activation().zip(pushed) {
+            if self.queue.change(activation).await.map_err(not_recorded)? == Changed::Refused {
+                return Err(Status::aborted(
+                    "the active configuration changed during the restore. What was restored so far \
+                     stays; repeat the command",
+                ));
+            }
+            pushed.set_outcome(ConfigOutcome::Pushed);
+            push::await_everywhere(&self.ports, pushed.version, &mut pushed.members).await;
+        }
+        for change in versions.history() {
+            self.queue.change(change).await.map_err(not_recorded)?;
+        }
+        Ok(())
+    }
+
+    /// Sets the replication factor; returns the reason if this cluster cannot have it.
+    async fn set_factor(&self, factor: ReplicationFactor) -> Result<Option<String>, Status> {
+        let factor = u32::try_from(factor.voters()).unwrap_or(u32::MAX);
+        let request = SetReplicationFactorRequest { factor };
+        match bootstrap::set_replication_factor(&self.ports, request).await {
+            Ok(_) => Ok(None),
+            Err(status) if status.code() == Code::FailedPrecondition => {
+                Ok(Some(status.message().to_owned()))
+            }
+            Err(status) => Err(status),
+        }
+    }
+
+    async fn catch_up(&self, hint: &str) -> Result<(), Status> {
+        match tokio::time::timeout(CATCH_UP, self.queue.catch_up()).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(_)) | Err(_) => Err(Status::unavailable(format!(
+                "no majority of the nodes answers (mtactl cluster status){hint}"
+            ))),
+        }
+    }
+
+    async fn export(&self) -> Result<Backup, Status> {
+        let unread = || Status::internal("the store cannot be read: see the log of the node");
+        self.queue.export().await.ok_or_else(unread)
+    }
+}
+
+fn verdict(members: &[ConfigMember], skip_unreachable: bool) -> ConfigOutcome {
+    if members.iter().any(|member| !is_valid(&member.diagnostics)) {
+        ConfigOutcome::Rejected
+    } else if !skip_unreachable && members.iter().any(|member| !member.unreachable.is_empty()) {
+        ConfigOutcome::Unreachable
+    } else {
+        ConfigOutcome::Acceptable
+    }
+}
+
+fn counts(counts: Counts) -> Vec<proto::Count> {
+    let count = |(kind, items): (backup::Kind, usize)| {
+        let (key, name) = kind.names();
+        proto::Count { key: key.to_owned(), name: name.to_owned(), items: items as u64 }
+    };
+    counts.into_iter().map(count).collect()
+}
+
+/// Runs a long computation away from the threads that drive Raft.
+async fn off_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))
+}

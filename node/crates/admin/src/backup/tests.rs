@@ -1,0 +1,252 @@
+//! Backups made from, and restored into, the real state machine of the meta group.
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::GroupId;
+use convoy_proto::storage as proto;
+use convoy_state::command::{Draft, entry};
+use convoy_state::machine::Memory;
+use convoy_state::machine::{Answer, Committed, Machine as _, Table, View as _};
+use convoy_state::meta::apply::{MetaMachine, MetaView, export};
+use convoy_state::meta::model::tls::day_start;
+use convoy_state::meta::model::{Change, Configuration, Serial};
+use prost::Message as _;
+use sha2::{Digest as _, Sha256};
+
+use super::*;
+
+const TODAY: u32 = 20_000;
+const NOW: Timestamp = day_start(TODAY);
+
+struct Meta {
+    machine: MetaMachine,
+    view: MetaView,
+    state: Memory,
+    index: u64,
+}
+
+impl Meta {
+    fn new() -> Self {
+        let (machine, view) = MetaMachine::new();
+        let mut meta = Self { machine, view, state: Memory::default(), index: 0 };
+        assert_eq!(meta.change(&Change::raise_level(RESTORE_LEVEL)), Answer::Done);
+        meta
+    }
+
+    fn propose(&mut self, mut draft: Draft) -> Answer {
+        self.index += 1;
+        let payload = entry(RESTORE_LEVEL, NOW, std::iter::once(&mut draft)).payload;
+        let (group, index) = (GroupId::META, self.index);
+        let committed =
+            Committed { group, index, term: 1, format: RESTORE_LEVEL, payload, bodies: Vec::new() };
+        let answers = self.machine.apply(&committed, &mut self.state).unwrap();
+        self.machine.written().unwrap();
+        answers[0]
+    }
+
+    fn change(&mut self, change: &Change) -> Answer {
+        self.propose(Draft::cluster(change))
+    }
+
+    fn push(&mut self, text: &str) {
+        let pushed = Configuration::from(version(0, text));
+        self.change(&Change::configure(self.active().0, &pushed));
+    }
+
+    fn active(&self) -> (u64, String) {
+        let active = self.view.cluster.borrow().configuration.clone();
+        active.map(|active| (active.version, active.files[0].1.clone())).unwrap_or_default()
+    }
+
+    fn export(&self) -> Backup {
+        export::export(self.state.scan(Table::State, &[], &[0xff], usize::MAX).unwrap()).unwrap()
+    }
+
+    fn history(&self) -> Vec<(u64, String)> {
+        let kept = self.export().configurations;
+        let shown: Vec<_> = self.view.cluster.borrow().history.iter().map(|n| n.version).collect();
+        assert_eq!(shown, kept.iter().map(|row| row.version).collect::<Vec<_>>());
+        kept.into_iter().map(|row| (row.version, row.files[0].text.clone())).collect()
+    }
+
+    fn plan(&self, saved: &Backup) -> Plan {
+        Plan::new(&decode(&encode(saved).unwrap()).unwrap(), &self.export(), NOW)
+    }
+
+    /// Restores completely; gives the number of items that changed.
+    fn restore(&mut self, saved: &Backup) -> usize {
+        let plan = self.plan(saved);
+        plan.switches.iter().for_each(|switch| _ = self.propose(Draft::switch(switch)));
+        plan.changes.iter().chain(&plan.versions.activation()).for_each(|c| _ = self.change(c));
+        if let Some(factor) = plan.replication_factor {
+            self.change(&Change::set_replication_factor(factor));
+        }
+        let active = self.active();
+        for change in plan.versions.history() {
+            assert_eq!(self.change(&change), Answer::Done);
+            assert_eq!(self.active(), active, "an old version must never become active");
+        }
+        let again = self.plan(saved);
+        assert!(again.changes.is_empty() && again.counts.values().all(|n| *n == 0), "{again:?}");
+        plan.counts.values().sum()
+    }
+}
+
+fn version(version: u64, text: &str) -> proto::Configuration {
+    let file = proto::ConfigurationFile { name: "c".into(), text: text.into() };
+    proto::Configuration { version, author: "ann".into(), files: vec![file], ..Default::default() }
+}
+
+fn warm_up(domain: &str, first_day: u32, day: u32, given: u64) -> proto::WarmUp {
+    let (vmta, domain) = ("cold".into(), domain.into());
+    proto::WarmUp { vmta, domain, first_day, day, given, schedule: vec![10, 100] }
+}
+
+fn restraint(queues: &str, holds: bool, index: u64) -> proto::Restraint {
+    proto::Restraint { queues: queues.into(), holds, end: u64::MAX, index, ..Default::default() }
+}
+
+fn operator(serial: u8, revoked_at: u64) -> proto::OperatorPass {
+    let (serial, name, role) = (vec![serial].into(), format!("op{serial}"), "admin".into());
+    proto::OperatorPass { serial, name, role, made_at: 1, expires_at: NOW.0 + 1, revoked_at }
+}
+
+fn full() -> Backup {
+    let (domain, later) = ("a.example".to_owned(), NOW.0 + 1);
+    let policy =
+        proto::StsPolicy { domain: domain.clone(), expires_at: later, ..Default::default() };
+    let host =
+        proto::BrokenHost { host: "192.0.2.1:25".into(), until: later, ..Default::default() };
+    Backup {
+        configurations: vec![version(7, "old"), version(8, "new")],
+        paused_queues: vec!["a.example/*".into()],
+        paused_jobs: vec!["spring".into()],
+        restraints: vec![restraint("*/v", true, 1), restraint("a.example/v", false, 2)],
+        warm_ups: vec![warm_up("a.example", TODAY - 9, TODAY, 40)],
+        sts_policies: vec![policy],
+        broken_tls: vec![host],
+        tls_days: vec![proto::TlsDay { day: TODAY - 1, domain, ended_at: 5, ..Default::default() }],
+        operators: vec![operator(1, 0), operator(2, 5)],
+        replication_factor: 5,
+        ..Backup::default()
+    }
+}
+
+#[test]
+fn every_kind_comes_back_and_a_second_restore_changes_nothing() {
+    let (saved, mut meta) = (full(), Meta::new());
+    assert_eq!(meta.restore(&saved), Plan::contents(&saved).values().sum::<usize>());
+    let mut restored = meta.export();
+    assert!(restored.restraints[0].index < restored.restraints[1].index);
+    (restored.restraints[0].index, restored.restraints[1].index) = (1, 2);
+    assert_eq!(restored, saved);
+    assert_eq!(meta.restore(&saved), 0);
+}
+
+#[test]
+fn the_saved_history_goes_above_the_versions_that_the_cluster_has() {
+    let configurations = vec![version(1, "a"), version(2, "b"), version(3, "c")];
+    let saved = Backup { configurations, ..Backup::default() };
+    let mut meta = Meta::new();
+    meta.push("own");
+    // A restore that was interrupted after the activation.
+    let activation = meta.plan(&saved).versions.activation().unwrap();
+    assert_eq!(meta.change(&activation), Answer::Done);
+    assert_eq!(meta.change(&activation), Answer::Refused);
+    assert_eq!(meta.restore(&saved), 2);
+    let expected = [(1, "own"), (2, "a"), (3, "b"), (4, "c")].map(|(n, text)| (n, text.into()));
+    assert_eq!(meta.history(), expected);
+    meta.push("mistake");
+    assert_eq!(meta.restore(&saved), 1);
+    assert_eq!(meta.active(), (6, "c".into()));
+}
+
+#[test]
+fn a_full_history_stays_within_its_limit() {
+    let configurations = (11..=60).map(|n| version(n, &format!("saved {n}"))).collect();
+    let mut meta = Meta::new();
+    (0..30).for_each(|n| meta.push(&format!("own {n}")));
+    assert_eq!(meta.restore(&Backup { configurations, ..Backup::default() }), 50);
+    let history = meta.history();
+    assert_eq!((history.len(), &history[0].1[..]), (50, "saved 11"));
+}
+
+#[test]
+fn a_warm_up_keeps_its_first_day_and_what_was_sent_since() {
+    let mut meta = Meta::new();
+    meta.change(&Change::claim_warm_up(("a.example", "cold"), TODAY, &[10, 100], 3));
+    let forgotten = warm_up("b.example", TODAY - 50, TODAY - 31, 1);
+    let warm_ups = vec![warm_up("a.example", TODAY - 9, TODAY - 1, 90), forgotten];
+    assert_eq!(meta.restore(&Backup { warm_ups, ..Backup::default() }), 1);
+    assert_eq!(meta.export().warm_ups, [warm_up("a.example", TODAY - 9, TODAY, 3)]);
+}
+
+#[test]
+fn revocations_are_restored_and_never_undone() {
+    let of = |operators| Backup { operators, ..Backup::default() };
+    let mut meta = Meta::new();
+    meta.restore(&of(vec![operator(1, 0), operator(2, 5)]));
+    assert_eq!(meta.restore(&of(vec![operator(1, 5), operator(2, 0)])), 1);
+    assert!([1, 2].iter().all(|n| meta.view.cluster.borrow().is_revoked(&Serial(vec![*n]))));
+}
+
+#[test]
+fn operators_of_another_cluster_are_named_and_not_restored() {
+    let plan = Meta::new().plan(&Backup { cluster_id: "other".into(), ..full() });
+    assert_eq!(plan.counts[&Kind::Operators], 0);
+    assert_eq!(Vec::from_iter(plan.operators_to_renew), ["op1 (admin)"]);
+}
+
+#[test]
+fn commands_are_split_by_bytes() {
+    let policy = |n| proto::StsPolicy {
+        domain: format!("d{n}.example"),
+        text: "x".repeat(60_000),
+        expires_at: NOW.0 + 1,
+        ..Default::default()
+    };
+    let saved = Backup { sts_policies: (0..40).map(policy).collect(), ..Backup::default() };
+    let mut meta = Meta::new();
+    let sizes: Vec<_> = meta.plan(&saved).changes.iter().map(|c| c.0.encoded_len()).collect();
+    assert!(sizes.len() == 5 && sizes.iter().all(|size| *size <= plan::BATCH_BYTES), "{sizes:?}");
+    assert_eq!(meta.restore(&saved), 40);
+}
+
+#[test]
+fn every_flipped_bit_and_every_truncation_is_refused() {
+    let file = encode(&full()).unwrap();
+    for at in 0..file.len() {
+        let mut damaged = file.clone();
+        damaged[at] ^= 1 << (at % 8);
+        assert!(decode(&damaged).is_err(), "byte {at}");
+        let expected = if at < 14 { FileError::Foreign } else { FileError::Truncated(at) };
+        assert_eq!(decode(&file[..at]), Err(expected));
+    }
+    assert_eq!(decode(&[&file[..], b"\n"].concat()), Err(FileError::Damaged));
+}
+
+#[test]
+fn a_newer_file_version_is_named() {
+    let mut file = encode(&full()).unwrap();
+    file.truncate(file.len() - 32);
+    file[17] = 2;
+    let checksum = Sha256::digest(&file);
+    file.extend_from_slice(&checksum);
+    assert_eq!(decode(&file), Err(FileError::Version(2)));
+}
+
+#[test]
+fn items_that_would_stop_the_state_machine_are_refused() {
+    let spoilers: [fn(&mut Backup); 6] = [
+        |backup| backup.broken_tls[0].host = "nowhere".into(),
+        |backup| backup.operators[0].role = "king".into(),
+        |backup| backup.restraints[0].source = vec![1, 2, 3].into(),
+        |backup| backup.configurations[0].files.clear(),
+        |backup| backup.configurations[1].version = u64::MAX,
+        |backup| backup.tls_days[0].outcome = "x".repeat(check::ITEM_BYTES),
+    ];
+    for spoil in spoilers {
+        let mut backup = full();
+        spoil(&mut backup);
+        assert!(matches!(decode(&encode(&backup).unwrap()), Err(FileError::Invalid(_))));
+    }
+}

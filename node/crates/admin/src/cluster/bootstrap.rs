@@ -1,0 +1,210 @@
+//! `cluster init`, `cluster token`, `cluster operator` and `cluster replicas`: limits on what is
+//! asked, and the rest passed on to the owner.
+
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{NodeId, Role};
+use convoy_proto::admin as proto;
+use convoy_state::meta::model::{Cluster, ReplicationFactor, Standing, TOPOLOGY_LEVEL};
+use tonic::Status;
+
+use crate::ports::Revoke;
+use crate::service::Ports;
+
+/// The longest life of a join token: what lies around is used by the wrong one.
+const TOKEN_MOST: Duration = Duration::from_secs(7 * 86_400);
+/// The longest life of an operator's credentials.
+const CREDENTIALS_MOST: Duration = Duration::from_secs(825 * 86_400);
+/// The longest name of an operator.
+const NAME_MOST: usize = 64;
+
+/// Makes a cluster of this node.
+pub(crate) async fn init(
+    ports: &Ports,
+    address: String,
+) -> Result<proto::ClusterInitReply, Status> {
+    let founded = ports.founding.init((!address.is_empty()).then_some(address)).await?;
+    Ok(proto::ClusterInitReply {
+        cluster: founded.cluster,
+        node: ports.runtime.figures().node.0,
+        address: founded.address,
+    })
+}
+
+/// Makes a join token.
+pub(crate) async fn token(
+    ports: &Ports,
+    request: proto::ClusterTokenRequest,
+) -> Result<proto::ClusterTokenReply, Status> {
+    let ttl = ttl(request.ttl_ms, TOKEN_MOST)?;
+    let replaces = (request.replaces != 0).then_some(NodeId(request.replaces));
+    let pass = ports.founding.token(ttl, replaces).await?;
+    tracing::info!("join token made by administrator, good until {}", pass.expires_at);
+    Ok(proto::ClusterTokenReply {
+        token: pass.text,
+        expires_ms: pass.expires_at.0,
+        address: ports.founding.address(),
+    })
+}
+
+/// Makes credentials for an operator.
+pub(crate) async fn operator(
+    ports: &Ports,
+    request: proto::ClusterOperatorRequest,
+) -> Result<proto::ClusterOperatorReply, Status> {
+    let role = match request.role() {
+        proto::Role::Monitor => Role::Monitor,
+        proto::Role::Operator => Role::Operator,
+        proto::Role::Admin => Role::Admin,
+        proto::Role::Unspecified => {
+            return Err(Status::invalid_argument("a role is monitor, operator or admin"));
+        }
+    };
+    let name = request.name.as_str();
+    if !is_name(name) {
+        return Err(Status::invalid_argument(format!(
+            "`{name}` cannot be an operator's name: it has 1 to {NAME_MOST} letters, digits and \
+             .-_@"
+        )));
+    }
+    let ttl = ttl(request.ttl_ms, CREDENTIALS_MOST)?;
+    let pass = ports.founding.operator(name, role, ttl).await?;
+    tracing::info!("credentials of {name} ({role}) made, good until {}", pass.expires_at);
+    Ok(proto::ClusterOperatorReply { credentials: pass.text, expires_ms: pass.expires_at.0 })
+}
+
+/// Credentials that were made and have not expired, by name.
+pub(crate) fn operators(ports: &Ports) -> proto::OperatorListReply {
+    let cluster = ports.cluster.cluster();
+    let now = Timestamp::now();
+    let good = cluster.passes.iter().filter(|(_, pass)| pass.expires_at > now);
+    let mut passes: Vec<_> = good
+        .map(|(serial, pass)| proto::OperatorPass {
+            serial: serial.to_string(),
+            name: pass.name.clone(),
+            role: pass.role.to_string(),
+            made_ms: pass.made_at.0,
+            expires_ms: pass.expires_at.0,
+            revoked_ms: pass.revoked_at.map_or(0, |at| at.0),
+        })
+        .collect();
+    passes.sort_by(|a, b| (&a.name, a.made_ms).cmp(&(&b.name, b.made_ms)));
+    proto::OperatorListReply { passes }
+}
+
+/// Takes credentials back.
+pub(crate) async fn revoke(
+    ports: &Ports,
+    request: proto::OperatorRevokeRequest,
+) -> Result<proto::OperatorRevokeReply, Status> {
+    let what = match (request.name.as_str(), request.serial.as_str()) {
+        ("", "") => return Err(Status::invalid_argument("say whose credentials, or which")),
+        ("", serial) => Revoke::Serial(serial.parse().map_err(|_| {
+            Status::invalid_argument(format!("`{serial}` is no serial number of credentials"))
+        })?),
+        (name, _) => Revoke::Operator(name.to_owned()),
+    };
+    let text = format!("{}{}", request.name, request.serial);
+    let revoked = ports.founding.revoke(what).await?;
+    if revoked == 0 {
+        return Err(Status::not_found(format!("there are no good credentials of {text}")));
+    }
+    tracing::info!("{revoked} credentials of {text} revoked by administrator");
+    Ok(proto::OperatorRevokeReply { revoked })
+}
+
+/// Sets the replication factor. The leaders of the groups then add or remove replicas.
+pub(crate) async fn set_replication_factor(
+    ports: &Ports,
+    request: proto::SetReplicationFactorRequest,
+) -> Result<proto::SetReplicationFactorReply, Status> {
+    let factor = ReplicationFactor::new(request.factor.into())
+        .ok_or_else(|| Status::invalid_argument("the replication factor must be 3 or 5"))?;
+    let cluster = ports.cluster.cluster();
+    if factor != cluster.replication_factor {
+        check_factor(&cluster, factor).map_err(Status::failed_precondition)?;
+        ports.cluster.set_replication_factor(factor).await?;
+        tracing::info!("the replication factor is set to {} by administrator", factor.voters());
+    }
+    let previous = u32::try_from(cluster.replication_factor.voters()).unwrap_or(u32::MAX);
+    Ok(proto::SetReplicationFactorReply { previous })
+}
+
+/// Whether the cluster can change to `factor`; the error says why not.
+fn check_factor(cluster: &Cluster, factor: ReplicationFactor) -> Result<(), String> {
+    let voters = factor.voters();
+    if !cluster.supports_topology() {
+        return Err(format!(
+            "a replication factor of {voters} needs level {TOPOLOGY_LEVEL}: finish the upgrade \
+             first (mtactl cluster upgrade)"
+        ));
+    }
+    let members = cluster.members.values().filter(|m| m.standing != Standing::Removing).count();
+    if voters > cluster.replication_factor.voters() && members < voters {
+        return Err(format!(
+            "a replication factor of {voters} needs {voters} nodes, and the cluster has {}",
+            members.max(1)
+        ));
+    }
+    Ok(())
+}
+
+/// Names stand in a URI in the certificate, and in logs.
+fn is_name(name: &str) -> bool {
+    let good = |c: char| c.is_ascii_alphanumeric() || ".-_@".contains(c);
+    (1..=NAME_MOST).contains(&name.len()) && name.chars().all(good)
+}
+
+fn ttl(ms: u64, most: Duration) -> Result<Duration, Status> {
+    let ttl = Duration::from_millis(ms);
+    if ttl.is_zero() || ttl > most {
+        let days = most.as_secs() / 86_400;
+        return Err(Status::invalid_argument(format!(
+            "--ttl must be more than nothing and at most {days}d"
+        )));
+    }
+    Ok(ttl)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_fit_into_certificates() {
+        for (name, good) in [
+            ("anna", true),
+            ("anna@example.com", true),
+            ("", false),
+            ("a b", false),
+            ("a/b", false),
+            ("anna?role=admin", false),
+            (&"x".repeat(65), false),
+        ] {
+            assert_eq!(is_name(name), good, "{name}");
+        }
+    }
+
+    #[test]
+    fn five_replicas_need_level_two_and_five_nodes() {
+        use ReplicationFactor::{Five, Three};
+        let cluster = |level, nodes, replication_factor| Cluster {
+            level,
+            replication_factor,
+            members: (1..=nodes).map(|node| (NodeId(node), Default::default())).collect(),
+            ..Cluster::default()
+        };
+        assert!(check_factor(&cluster(1, 5, Three), Five).unwrap_err().contains("level 2"));
+        assert!(check_factor(&cluster(2, 4, Three), Five).unwrap_err().ends_with("has 4"));
+        assert_eq!(check_factor(&cluster(2, 5, Three), Five), Ok(()));
+        assert_eq!(check_factor(&cluster(2, 2, Five), Three), Ok(()));
+    }
+
+    #[test]
+    fn lives_are_bounded() {
+        assert!(ttl(0, TOKEN_MOST).is_err());
+        assert!(ttl(1, TOKEN_MOST).is_ok());
+        assert!(ttl(u64::MAX, TOKEN_MOST).is_err());
+    }
+}

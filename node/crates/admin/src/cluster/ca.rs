@@ -1,0 +1,141 @@
+//! `cluster authority`: which authority certificates come from, and how far another one is in taking
+//! its place.
+
+use convoy_base::clock::{self, Timestamp};
+use convoy_proto::admin as proto;
+use convoy_state::meta::model::Cluster;
+use tonic::Status;
+
+use super::members::known_cluster;
+use crate::ports::Succession;
+use crate::service::Ports;
+
+/// Nodes that are there take up another authority within this.
+const PATIENCE: std::time::Duration = std::time::Duration::from_secs(10);
+/// Between looks at that.
+const LOOK: std::time::Duration = std::time::Duration::from_millis(100);
+
+/// Shows the authority, begins to replace it, or forgets the one before.
+pub(crate) async fn authority(
+    ports: &Ports,
+    request: proto::ClusterAuthorityRequest,
+) -> Result<proto::ClusterAuthorityReply, Status> {
+    use proto::cluster_authority_request::Step;
+    match request.step() {
+        Step::Show => {}
+        Step::Replace => {
+            ports.founding.succession(Succession::Begin).await?;
+            tracing::info!("a new authority of the cluster made by administrator");
+            settled(ports).await;
+        }
+        Step::Forget => {
+            ports.founding.succession(Succession::End).await?;
+            tracing::info!("the former authority of the cluster forgotten by administrator");
+        }
+    }
+    show(&known_cluster(ports)).ok_or_else(|| {
+        Status::failed_precondition("this node belongs to no cluster: see mtactl cluster init")
+    })
+}
+
+/// Waits until the new authority is used by all nodes, or somebody is missing.
+async fn settled(ports: &Ports) {
+    let until = clock::monotonic() + PATIENCE;
+    let is_under_way = || {
+        let cluster = known_cluster(ports);
+        let other = cluster.identity.as_ref().and_then(|identity| identity.other.as_ref());
+        let is_next = other.is_none_or(|other| other.key_pem.is_some());
+        is_next || cluster.distrustful().next().is_some()
+    };
+    while is_under_way() && clock::monotonic() < until {
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+fn show(cluster: &Cluster) -> Option<proto::ClusterAuthorityReply> {
+    let identity = cluster.identity.as_ref()?;
+    let waits: Vec<u64> = cluster.distrustful().map(|node| node.0).collect();
+    let other = identity.other.as_ref();
+    let (next, former) = match other {
+        None => (0, 0),
+        Some(next) if next.key_pem.is_some() => (next.since.0, 0),
+        Some(former) => (0, former.since.0),
+    };
+    // With the former one go the credentials that came from it. Whoever has newer ones goes on.
+    let now = Timestamp::now();
+    let passes = cluster.passes.values();
+    let good = passes.filter(|pass| pass.expires_at > now && pass.revoked_at.is_none());
+    let (old, new): (Vec<_>, Vec<_>) =
+        good.partition(|pass| former != 0 && pass.made_at.0 < former);
+    let ends = old.iter().filter(|old| new.iter().all(|new| new.name != old.name));
+    let mut operators: Vec<String> = ends.map(|pass| pass.name.clone()).collect();
+    operators.sort();
+    operators.dedup();
+    Some(proto::ClusterAuthorityReply {
+        cluster: identity.id.clone(),
+        next_since_ms: next,
+        former_since_ms: former,
+        waits_for: waits,
+        operators,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use convoy_base::id::{NodeId, Role};
+    use convoy_state::meta::model::{
+        Identity, Member, OperatorPass, OtherAuthority, Serial, trust_mark,
+    };
+
+    use super::*;
+
+    fn cluster(other: Option<OtherAuthority>) -> Cluster {
+        let identity = Identity {
+            id: "c".to_owned(),
+            authority_certificate_pem: "one".to_owned(),
+            authority_key_pem: String::new(),
+            founded_at: Timestamp(1),
+            other,
+        };
+        let trust = trust_mark(&identity.trusted_pem());
+        let pass = |made: u64| OperatorPass {
+            name: format!("made at {made}"),
+            role: Role::Admin,
+            made_at: Timestamp(made),
+            expires_at: Timestamp(u64::MAX),
+            revoked_at: None,
+        };
+        Cluster {
+            members: BTreeMap::from([
+                (NodeId(1), Member { trust, ..Member::default() }),
+                (NodeId(2), Member::default()),
+            ]),
+            passes: BTreeMap::from([
+                (Serial(vec![1]), pass(5)),
+                (Serial(vec![2]), pass(15)),
+                (Serial(vec![3]), OperatorPass { name: pass(15).name, ..pass(4) }),
+            ]),
+            identity: Some(identity),
+            ..Cluster::default()
+        }
+    }
+
+    #[test]
+    fn it_says_who_is_missing_and_whose_credentials_end() {
+        let other = |key_pem| OtherAuthority {
+            certificate_pem: "two".to_owned(),
+            key_pem,
+            bridge_pem: String::new(),
+            since: Timestamp(10),
+        };
+        let next = show(&cluster(Some(other(Some("key".to_owned()))))).unwrap();
+        assert_eq!((next.next_since_ms, next.former_since_ms), (10, 0));
+        assert_eq!((next.waits_for, next.operators.len()), (vec![2], 0));
+        let former = show(&cluster(Some(other(None)))).unwrap();
+        assert_eq!((former.next_since_ms, former.former_since_ms), (0, 10));
+        assert_eq!(former.operators, ["made at 5"]);
+        assert!(show(&Cluster::default()).is_none());
+    }
+}

@@ -1,0 +1,451 @@
+//! `cluster status` and the commands that change members: what all nodes said, put together.
+
+mod warnings;
+mod wire;
+mod zones;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use convoy_base::id::{GroupId, NodeId};
+use convoy_proto::admin as proto;
+use convoy_state::format::FORMAT;
+use convoy_state::meta::model::{Cluster, Member, Standing};
+use convoy_state::model::GroupFigures;
+use tonic::Status;
+
+use self::warnings::warnings;
+use self::wire::{read_view, view};
+use super::quorum::{Electorate, survival, survives};
+use super::upgrade::{self, Programs};
+use crate::rpc::fan_out::{self, Scope};
+use crate::rpc::reply::refused;
+use crate::service::Ports;
+
+/// A replica that lacks more entries is catching up. Nodes are not asked at the same instant, so a few
+/// mean nothing.
+const BEHIND: u64 = 1_000;
+
+/// What the nodes that answered see.
+pub(crate) type Views = BTreeMap<NodeId, Vec<GroupFigures>>;
+
+/// What all nodes said of themselves.
+pub(crate) struct Told {
+    pub views: Views,
+    pub programs: Programs,
+    /// The `cluster-zone` of each node that has one, whether or not it is in effect.
+    pub zones: BTreeMap<NodeId, String>,
+    pub missing: Vec<proto::Missing>,
+}
+
+/// Asks all nodes for their groups and programs.
+pub(crate) async fn told(ports: &Ports, scope: Scope) -> Told {
+    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
+        Ok(peer.cluster_status(proto::ClusterStatusRequest {}).await?.into_inner())
+    });
+    // Before the wait: a node that does not answer must not make the other views look old.
+    let me = ports.cluster.me();
+    let mut views = Views::from([(me, ports.cluster.groups())]);
+    let (others, missing) = others.await;
+    let mut zones: BTreeMap<_, _> = ports.cluster.zone().map(|z| (me, z)).into_iter().collect();
+    let mut programs = Programs::from([(me, upgrade::own_program())]);
+    for (node, reply) in others {
+        views.insert(node, reply.views.into_iter().map(read_view).collect());
+        programs.insert(node, reply.program.unwrap_or_default());
+        if !reply.zone.is_empty() {
+            zones.insert(node, reply.zone);
+        }
+    }
+    Told { views, programs, zones, missing }
+}
+
+/// `cluster status`.
+pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::ClusterStatusReply {
+    let me = ports.cluster.me();
+    if scope == Scope::Here {
+        let views = ports.cluster.groups().iter().map(view).collect();
+        let program = Some(upgrade::own_program());
+        let zone = ports.cluster.zone().unwrap_or_default();
+        return proto::ClusterStatusReply { me: me.0, views, program, zone, ..Default::default() };
+    }
+    let Told { views, programs, zones, missing } = told(ports, scope).await;
+    let cluster = known_cluster(ports);
+    let programs = upgrade::members(&cluster, &programs, &missing);
+    let mut reply = overview(me, &cluster, &views, missing);
+    upgrade::show(&mut reply, &programs);
+    reply.warnings.extend(zones::warning(&cluster, &zones));
+    reply
+}
+
+/// The cluster; a node that belongs to none is one of its own.
+pub(crate) fn known_cluster(ports: &Ports) -> Cluster {
+    let mut cluster = Cluster::clone(&ports.cluster.cluster());
+    if cluster.members.is_empty() {
+        let node = ports.runtime.figures();
+        let (version, level) = (convoy_base::VERSION.to_owned(), FORMAT);
+        let zone = cluster.storable_zone(ports.cluster.zone());
+        let alone = Member { name: node.host_name, version, level, zone, ..Member::default() };
+        cluster.members.insert(ports.cluster.me(), alone);
+    }
+    cluster
+}
+
+/// Puts together what is known of members and groups. Pure.
+fn overview(
+    me: NodeId,
+    cluster: &Cluster,
+    views: &Views,
+    missing: Vec<proto::Missing>,
+) -> proto::ClusterStatusReply {
+    let groups = groups(views);
+    let reachable: BTreeSet<NodeId> = views.keys().copied().collect();
+    let electorates: Vec<_> = groups.values().map(electorate).collect();
+    let survival = survival(&electorates, &reachable);
+    let zones = zones::survival(cluster, &electorates, &reachable);
+    let voter_sets = electorates.iter().flat_map(|group| group.voters);
+    let factor = voter_sets.map(BTreeSet::len).min().unwrap_or(0);
+    let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+    let warnings = warnings(cluster, &groups, &reachable);
+    proto::ClusterStatusReply {
+        cluster: cluster.identity.as_ref().map(|i| i.id.clone()).unwrap_or_default(),
+        me: me.0,
+        members: members(cluster, &groups, &missing),
+        groups: groups.values().map(|(leading, of)| group(cluster, leading, of)).collect(),
+        replication_factor: number(factor),
+        configured_replication_factor: number(cluster.replication_factor.voters()),
+        can_lose_any: survival.any,
+        can_lose: survival.single.iter().map(|node| node.0).collect(),
+        can_lose_any_zone: zones.any,
+        can_lose_zones: zones.single,
+        warnings,
+        missing,
+        level: cluster.level.max(1),
+        ..Default::default()
+    }
+}
+
+/// Of each group, the view that counts (the leader's, else the newest), and that of every node.
+type Groups<'a> = BTreeMap<GroupId, OfGroup<'a>>;
+type OfGroup<'a> = (&'a GroupFigures, BTreeMap<NodeId, &'a GroupFigures>);
+
+fn groups(views: &Views) -> Groups<'_> {
+    let mut groups = Groups::new();
+    for (node, seen) in views {
+        for one in seen {
+            let (_, of) = groups.entry(one.group).or_insert((one, BTreeMap::new()));
+            of.insert(*node, one);
+        }
+    }
+    for (best, of) in groups.values_mut() {
+        let rank = |(node, view): &(&NodeId, &&GroupFigures)| {
+            (view.leader == Some(**node), view.term, view.applied)
+        };
+        if let Some((_, newest)) = of.iter().max_by_key(rank) {
+            *best = newest;
+        }
+    }
+    groups
+}
+
+fn is_behind(leading: &GroupFigures, replica: &GroupFigures) -> bool {
+    leading.last.saturating_sub(replica.last) > BEHIND
+}
+
+/// The replicas that count towards fault tolerance; none while the group has no leader.
+///
+/// The leader's judgement is checked against each replica's own report, which is the first to show
+/// that a replica has lost entries. A leader with an older program does not judge, so only the
+/// number of missing entries decides then.
+fn in_sync(leading: &GroupFigures, of: &BTreeMap<NodeId, &GroupFigures>) -> BTreeSet<NodeId> {
+    if leader(of).is_none() {
+        return BTreeSet::new();
+    }
+    let required = leading.in_sync.as_ref().map_or(0, |set| set.index);
+    let counts = |(node, view): &(&NodeId, &&GroupFigures)| {
+        leading.is_in_sync(**node) && view.last >= required && !is_behind(leading, view)
+    };
+    of.iter().filter(counts).map(|(node, _)| *node).collect()
+}
+
+fn electorate<'a>((leading, of): &OfGroup<'a>) -> Electorate<'a> {
+    Electorate { voters: leading.voter_sets(), fit: in_sync(leading, of) }
+}
+
+/// The leader: the one that says so of itself.
+fn leader(of: &BTreeMap<NodeId, &GroupFigures>) -> Option<NodeId> {
+    let leads = of.iter().filter(|(node, view)| view.leader == Some(**node));
+    leads.max_by_key(|(_, view)| view.term).map(|(node, _)| *node)
+}
+
+fn replicas(view: &GroupFigures) -> BTreeSet<NodeId> {
+    view.voters.union(&view.learners).copied().collect()
+}
+
+fn group(
+    cluster: &Cluster,
+    leading: &GroupFigures,
+    of: &BTreeMap<NodeId, &GroupFigures>,
+) -> proto::ClusterGroup {
+    let current = in_sync(leading, of);
+    let replica = |node: NodeId| {
+        let seen = of.get(&node);
+        proto::GroupReplica {
+            node: node.0,
+            reachable: seen.is_some(),
+            last: seen.map_or(0, |view| view.last),
+            applied: seen.map_or(0, |view| view.applied),
+            lag: seen.map_or(0, |view| leading.last.saturating_sub(view.last)),
+            in_sync: current.contains(&node),
+        }
+    };
+    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
+    let placed = cluster.placement.get(&leading.group).cloned().unwrap_or_default();
+    proto::ClusterGroup {
+        name: leading.group.to_string(),
+        leader: leader(of).map_or(0, |node| node.0),
+        term: leading.term,
+        voters: leading.voters.iter().map(|node| node.0).collect(),
+        learners: leading.learners.iter().map(|node| node.0).collect(),
+        last: leading.last,
+        applied: leading.applied,
+        replicas: replicas(leading).into_iter().map(replica).collect(),
+        placed_voters: ids(&placed.voters),
+        placed_learners: ids(&placed.learners),
+        stalled: leading.stalled,
+    }
+}
+
+fn members(
+    cluster: &Cluster,
+    groups: &Groups<'_>,
+    missing: &[proto::Missing],
+) -> Vec<proto::ClusterMember> {
+    let count = |counted: &dyn Fn(&OfGroup<'_>) -> bool| {
+        u32::try_from(groups.values().filter(|group| counted(group)).count()).unwrap_or(u32::MAX)
+    };
+    let member = |(node, member): (&NodeId, &Member)| {
+        let gone = missing.iter().find(|gone| gone.node == node.0);
+        proto::ClusterMember {
+            node: node.0,
+            name: member.name.clone(),
+            address: member.address.clone(),
+            standing: wire_standing(member.standing).into(),
+            version: member.version.clone(),
+            level: member.level,
+            reachable: gone.is_none(),
+            unreachable: gone.map(|gone| gone.reason.clone()).unwrap_or_default(),
+            configuration_version: member.configuration_version,
+            configuration_refused: member.configuration_refused.clone(),
+            egress_addresses: member.egress_addresses.iter().map(ToString::to_string).collect(),
+            replaces: member.replaces.map_or(0, |node| node.0),
+            leads: count(&|(_, of)| leader(of) == Some(*node)),
+            leaving: member.leaving,
+            replicas: count(&|(leading, _)| replicas(leading).contains(node)),
+            oldest_level: 0,
+            zone: member.zone.clone().unwrap_or_default(),
+        }
+    };
+    cluster.members.iter().map(member).collect()
+}
+
+fn names<T: ToString>(all: impl IntoIterator<Item = T>) -> String {
+    all.into_iter().map(|one| one.to_string()).collect::<Vec<_>>().join(" ")
+}
+
+/// `cluster drain`, `undrain` and `remove`.
+pub(crate) async fn set_standing(
+    ports: &Ports,
+    request: &proto::SetStandingRequest,
+) -> Result<proto::SetStandingReply, Status> {
+    let node = NodeId(request.node);
+    let standing = match request.standing() {
+        proto::MemberStanding::Unspecified => return Err(refused("say which standing")),
+        proto::MemberStanding::MemberActive => Standing::Active,
+        proto::MemberStanding::MemberDraining => Standing::Draining,
+        proto::MemberStanding::MemberRemoving => Standing::Removing,
+    };
+    let cluster = ports.cluster.cluster();
+    // A node of no cluster has only itself to tell.
+    if standing == Standing::Active && cluster.identity.is_none() && node == ports.cluster.me() {
+        ports.runtime.undrain();
+        return Ok(proto::SetStandingReply::default());
+    }
+    known(&cluster, node)?;
+    if standing == Standing::Removing && !request.yes {
+        let Told { views, .. } = told(ports, Scope::Everywhere).await;
+        let objections = objections(&ports.cluster.cluster(), &views, node);
+        if !objections.is_empty() {
+            return Ok(proto::SetStandingReply { objections });
+        }
+    }
+    ports.cluster.set_standing(node, standing).await?;
+    tracing::info!("{node} is set to {standing:?} by administrator");
+    if standing == Standing::Active {
+        undrain(ports, node).await;
+    }
+    Ok(proto::SetStandingReply::default())
+}
+
+/// What `mtactl drain` has told the node itself ends as well. One that does not answer begins anew when
+/// it is back.
+async fn undrain(ports: &Ports, node: NodeId) {
+    if node == ports.cluster.me() {
+        return ports.runtime.undrain();
+    }
+    let standing = proto::MemberStanding::MemberActive.into();
+    let asked = fan_out::ask_some(
+        ports,
+        fan_out::DEADLINE,
+        |other| other == node,
+        |mut peer| async move {
+            let request = proto::SetStandingRequest { node: node.0, standing, yes: false };
+            peer.set_standing(request).await
+        },
+    );
+    let _silent = asked.await;
+}
+
+fn known(cluster: &Cluster, node: NodeId) -> Result<(), Status> {
+    if cluster.identity.is_none() {
+        return Err(Status::failed_precondition(
+            "this node is no member of a cluster: see mtactl cluster init",
+        ));
+    }
+    if !cluster.members.contains_key(&node) {
+        let members = names(cluster.members.keys());
+        return Err(Status::not_found(format!("there is no {node}; the members are {members}")));
+    }
+    Ok(())
+}
+
+/// Why it may be unwise to remove a node. Pure.
+fn objections(cluster: &Cluster, views: &Views, node: NodeId) -> Vec<String> {
+    let mut reachable: BTreeSet<NodeId> = views.keys().copied().collect();
+    reachable.remove(&node);
+    let (mut last, mut stuck) = (Vec::new(), Vec::new());
+    for (id, group) in groups(views) {
+        let all = replicas(group.0);
+        if !all.contains(&node) {
+            continue;
+        }
+        if all.is_disjoint(&reachable) {
+            last.push(id);
+        } else if !survives(&[electorate(&group)], |other| other == node) {
+            stuck.push(id);
+        }
+    }
+    let mut objections = Vec::new();
+    if !last.is_empty() {
+        objections.push(format!(
+            "{node} has the last replica that can be reached of {}: without it, what they hold is \
+             lost",
+            names(last)
+        ));
+    }
+    if !stuck.is_empty() {
+        objections.push(format!(
+            "without {node}, no majority is left for {}: they stand still until {node} has handed \
+             its replicas over, and for good if it cannot",
+            names(stuck)
+        ));
+    }
+    let staying = cluster
+        .members
+        .iter()
+        .filter(|(id, member)| **id != node && member.standing != Standing::Removing);
+    let (left, factor) = (staying.count(), cluster.replication_factor.voters());
+    if left < factor {
+        objections.push(format!(
+            "{left} node(s) are left: groups have {left} replica(s) instead of {factor}"
+        ));
+    }
+    objections
+}
+
+/// How long sessions may take to finish before leadership goes over.
+const HAND_OVER: Duration = Duration::from_secs(45);
+
+/// `cluster transfer`: passed on to the node that leads the group. Who that is, a node without a
+/// replica of the group hears from the others.
+pub(crate) async fn transfer(
+    ports: &Ports,
+    scope: Scope,
+    request: &proto::TransferGroupRequest,
+) -> Result<proto::TransferGroupReply, Status> {
+    let (node, me) = (NodeId(request.node), ports.cluster.me());
+    known(&ports.cluster.cluster(), node)?;
+    let Told { views, .. } = told(ports, scope).await;
+    let groups = groups(&views);
+    let Some((group, (leading, of))) =
+        groups.iter().find(|(id, _)| id.to_string() == request.group)
+    else {
+        let all = names(groups.keys());
+        let text = format!("there is no group {}; there are {all}", request.group);
+        return Err(Status::not_found(text));
+    };
+    let (group, leader) = (*group, leader(of));
+    if leader == Some(node) {
+        return Ok(proto::TransferGroupReply {});
+    }
+    if !leading.voters.contains(&node) {
+        return Err(Status::failed_precondition(format!(
+            "{node} has no vote in {group}: only {} can lead it",
+            names(&leading.voters)
+        )));
+    }
+    if let Some(leader) = leader.filter(|leader| *leader != me)
+        && scope == Scope::Everywhere
+    {
+        return pass_on(ports, leader, group, request).await;
+    }
+    ports.cluster.transfer(group, node).await?;
+    tracing::info!("{group} is led by {node} by order of administrator");
+    Ok(proto::TransferGroupReply {})
+}
+
+async fn pass_on(
+    ports: &Ports,
+    leader: NodeId,
+    group: GroupId,
+    request: &proto::TransferGroupRequest,
+) -> Result<proto::TransferGroupReply, Status> {
+    let asked = fan_out::ask_some(
+        ports,
+        HAND_OVER,
+        |node| node == leader,
+        |mut peer| {
+            let request = request.clone();
+            async move { peer.transfer_group(request).await }
+        },
+    );
+    let (done, missing) = asked.await;
+    match (done.is_empty(), missing.first()) {
+        (false, _) => Ok(proto::TransferGroupReply {}),
+        (true, Some(gone)) => Err(Status::unavailable(format!(
+            "{leader} leads {group}, or is about to, and does not hand it over: {}",
+            gone.reason
+        ))),
+        (true, None) => Err(Status::unavailable(format!("{leader} is not known"))),
+    }
+}
+
+/// `cluster balance`: every node gives way where another one should lead.
+pub(crate) async fn balance(ports: &Ports, scope: Scope) -> Result<proto::BalanceReply, Status> {
+    let others = fan_out::ask(ports, scope, HAND_OVER, |mut peer| async move {
+        Ok(peer.balance(proto::BalanceRequest {}).await?.into_inner().moved)
+    });
+    let (own, (others, missing)) = tokio::join!(ports.cluster.balance(), others);
+    let moved = own? + others.into_iter().map(|(_, moved)| moved).sum::<u64>();
+    Ok(proto::BalanceReply { moved, missing })
+}
+
+const fn wire_standing(standing: Standing) -> proto::MemberStanding {
+    match standing {
+        Standing::Active => proto::MemberStanding::MemberActive,
+        Standing::Draining => proto::MemberStanding::MemberDraining,
+        Standing::Removing => proto::MemberStanding::MemberRemoving,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,102 @@
+//! The warnings of `cluster status` about groups and members.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use convoy_base::id::{GroupId, NodeId};
+use convoy_state::meta::model::{Cluster, Placement, Standing};
+use convoy_state::model::GroupFigures;
+
+use super::{Groups, in_sync, is_behind, leader, names, replicas};
+use crate::cluster::quorum::has_majority;
+
+/// All warnings, the most serious first.
+pub(super) fn warnings(
+    cluster: &Cluster,
+    groups: &Groups<'_>,
+    reachable: &BTreeSet<NodeId>,
+) -> Vec<String> {
+    [unavailable(groups, reachable), moving(cluster, groups), lagging(groups), members(cluster)]
+        .concat()
+}
+
+/// Groups that commit nothing.
+fn unavailable(groups: &Groups<'_>, reachable: &BTreeSet<NodeId>) -> Vec<String> {
+    let (mut stuck, mut headless, mut stalled) = (Vec::new(), Vec::new(), Vec::new());
+    for (id, (leading, of)) in groups {
+        if !leading.voter_sets().iter().all(|voters| has_majority(voters, reachable)) {
+            stuck.push(*id);
+        } else if leader(of).is_none() {
+            headless.push(*id);
+        }
+        if leading.stalled {
+            stalled.push(*id);
+        }
+    }
+    let mut warnings = Vec::new();
+    if !stuck.is_empty() {
+        let (all, these) = (stuck.len() == groups.len(), names(&stuck));
+        let what = if all { "no mail is taken or sent" } else { "what they hold waits" };
+        warnings.push(format!("no majority answers for {these}: {what} until more nodes are back"));
+    }
+    if !headless.is_empty() {
+        warnings.push(format!("no leader yet for {}", names(&headless)));
+    }
+    if !stalled.is_empty() {
+        warnings.push(format!("the log of {} does not commit", names(&stalled)));
+    }
+    warnings
+}
+
+/// Groups that are not where placement wants them.
+fn moving(cluster: &Cluster, groups: &Groups<'_>) -> Vec<String> {
+    let mut moving: BTreeMap<BTreeSet<NodeId>, Vec<GroupId>> = BTreeMap::new();
+    for (id, (leading, _)) in groups {
+        if let Some(placed) = cluster.placement.get(id)
+            && !is_placed(leading, placed)
+        {
+            let to = placed.voters.iter().chain(&placed.learners).copied().collect();
+            moving.entry(to).or_default().push(*id);
+        }
+    }
+    let warning = |(to, groups)| format!("on their way to {}: {}", names(to), names(groups));
+    moving.iter().map(warning).collect()
+}
+
+fn is_placed(view: &GroupFigures, placed: &Placement) -> bool {
+    let voters: BTreeSet<NodeId> = placed.voters.iter().copied().collect();
+    let learners: BTreeSet<NodeId> = placed.learners.iter().copied().collect();
+    view.joint.is_empty() && view.voters == voters && view.learners == learners
+}
+
+/// Replicas that are reachable and not in sync.
+fn lagging(groups: &Groups<'_>) -> Vec<String> {
+    let mut lagging: BTreeMap<(NodeId, &str), Vec<GroupId>> = BTreeMap::new();
+    for (id, (leading, of)) in groups {
+        let current = in_sync(leading, of);
+        for node in replicas(leading).difference(&current) {
+            let state = match of.get(node) {
+                Some(view) if is_behind(leading, view) => "is catching up with",
+                Some(_) if leader(of).is_some() => "is not in sync in",
+                Some(_) | None => continue,
+            };
+            lagging.entry((*node, state)).or_default().push(*id);
+        }
+    }
+    let warning = |((node, state), groups)| format!("{node} {state} {}", names(groups));
+    lagging.into_iter().map(warning).collect()
+}
+
+fn members(cluster: &Cluster) -> Vec<String> {
+    let active = cluster.configuration.as_ref().map_or(0, |c| c.version);
+    let mut warnings = Vec::new();
+    for (node, member) in &cluster.members {
+        if !member.configuration_refused.is_empty() {
+            let why = &member.configuration_refused;
+            warnings.push(format!("{node} does not run with version {active}: {why}"));
+        }
+        if member.standing == Standing::Removing {
+            warnings.push(format!("{node} is being removed: its replicas are on their way"));
+        }
+    }
+    warnings
+}

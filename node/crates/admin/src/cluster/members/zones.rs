@@ -1,0 +1,108 @@
+//! Zones in `cluster status`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use convoy_base::id::NodeId;
+use convoy_state::meta::model::{Cluster, TOPOLOGY_LEVEL};
+
+use super::names;
+use crate::cluster::quorum::{Electorate, survives};
+
+/// Which zones may be lost.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct ZoneSurvival {
+    /// Any one zone may be lost.
+    pub any: bool,
+    /// The zones that may be lost one at a time.
+    pub single: Vec<String>,
+}
+
+/// Which of the zones with a reachable member may be lost. A member without a zone could be
+/// anywhere, so it is assumed to be lost with every zone.
+pub(super) fn survival(
+    cluster: &Cluster,
+    groups: &[Electorate<'_>],
+    reachable: &BTreeSet<NodeId>,
+) -> ZoneSurvival {
+    let zone_of = |node: &NodeId| cluster.members.get(node)?.zone.as_ref();
+    let zones: BTreeSet<&String> = reachable.iter().filter_map(zone_of).collect();
+    let may_be_lost =
+        |zone: &&String| survives(groups, |node| zone_of(&node).is_none_or(|own| own == *zone));
+    let single: Vec<String> = zones.iter().copied().filter(may_be_lost).cloned().collect();
+    ZoneSurvival { any: !zones.is_empty() && single.len() == zones.len(), single }
+}
+
+/// A warning about `cluster-zone`, given the nodes that say they are configured with it.
+pub(super) fn warning(cluster: &Cluster, configured: &BTreeMap<NodeId, String>) -> Option<String> {
+    if !cluster.supports_topology() {
+        return (!configured.is_empty()).then(|| {
+            format!(
+                "cluster-zone has no effect on {} below level {TOPOLOGY_LEVEL}: see mtactl cluster \
+                 upgrade",
+                names(configured.keys())
+            )
+        });
+    }
+    let without = cluster.members.iter().filter(|(_, member)| member.zone.is_none());
+    let without: Vec<NodeId> = without.map(|(node, _)| *node).collect();
+    (!without.is_empty() && without.len() < cluster.members.len())
+        .then(|| format!("no cluster-zone on {}: counted as lost with every zone", names(without)))
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_state::meta::model::Member;
+
+    use super::*;
+
+    /// One member for each letter, in the zone of that name; `-` is no zone.
+    fn cluster(zones: &str) -> Cluster {
+        let member = |zone: char| Member {
+            zone: (zone != '-').then(|| zone.to_string()),
+            ..Member::default()
+        };
+        let members = (1..).map(NodeId).zip(zones.chars().map(member)).collect();
+        Cluster { members, level: TOPOLOGY_LEVEL, ..Cluster::default() }
+    }
+
+    #[test]
+    fn a_zone_may_be_lost_when_every_group_keeps_a_majority_outside_it() {
+        // Zones, voters of each group, nodes that are down, and the expected result.
+        for (zones, groups, down, any, single) in [
+            ("abcabc", &[&[1, 2, 3][..], &[4, 2, 6]][..], &[][..], true, "abc"),
+            ("abcabc", &[&[1, 2, 3], &[1, 4, 2]], &[], false, "bc"),
+            ("abcabc", &[&[1, 2, 3], &[4, 5, 6]], &[1], false, "a"),
+            ("abcabc", &[&[1, 2, 3], &[4, 5, 6]], &[1, 4], false, ""),
+            ("abcabc", &[&[1, 2, 3, 4, 5]], &[], true, "abc"),
+            ("abcde", &[&[1, 2, 3, 4, 5]], &[5], true, "abcd"),
+            ("aab", &[&[1, 2, 3]], &[], false, "b"),
+            ("aaa", &[&[1, 2, 3]], &[], false, ""),
+            ("ab-", &[&[1, 2, 3]], &[], false, ""),
+            ("---", &[&[1, 2, 3]], &[], false, ""),
+        ] {
+            let cluster = cluster(zones);
+            let up: BTreeSet<NodeId> =
+                cluster.members.keys().copied().filter(|node| !down.contains(&node.0)).collect();
+            let sets: Vec<[BTreeSet<NodeId>; 1]> =
+                groups.iter().map(|ids| [ids.iter().copied().map(NodeId).collect()]).collect();
+            let electorates: Vec<_> =
+                sets.iter().map(|voters| Electorate { voters, fit: up.clone() }).collect();
+            let found = survival(&cluster, &electorates, &up);
+            let found = (found.any, found.single.concat());
+            assert_eq!(found, (any, single.to_owned()), "{zones} {groups:?} without {down:?}");
+        }
+    }
+
+    #[test]
+    fn a_zone_without_effect_and_a_missing_zone_are_warned_of() {
+        let configured = BTreeMap::from([(NodeId(2), "a".to_owned())]);
+        let old = Cluster { level: 1, ..cluster("---") };
+        assert!(
+            warning(&old, &configured).unwrap().starts_with("cluster-zone has no effect on n2")
+        );
+        assert!(warning(&cluster("-a-"), &configured).unwrap().contains("on n1 n3"));
+        assert_eq!(warning(&cluster("abc"), &configured), None);
+        assert_eq!(warning(&cluster("---"), &BTreeMap::new()), None);
+        assert_eq!(warning(&old, &BTreeMap::new()), None);
+    }
+}

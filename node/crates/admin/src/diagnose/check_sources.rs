@@ -1,0 +1,258 @@
+//! `check sources`: what receivers look up about the addresses that mail comes from. Many refuse mail from
+//! one without a name that leads back to it, or from one on a blocklist.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+
+use convoy_config::Config;
+use convoy_dns::{DnsError, Family, Resolve};
+use convoy_proto::admin as proto;
+use futures_util::{StreamExt as _, stream};
+use tonic::Status;
+
+use crate::rpc::reply::refused;
+use crate::service::Ports;
+
+/// Addresses that are looked up at the same time.
+const AT_ONCE: usize = 16;
+/// Names of one address that are followed; more than one is rare.
+const NAMES_MAX: usize = 10;
+/// Blocklists that are asked about each address.
+const LISTS_MAX: usize = 20;
+/// Every list has it, so that others see that it is one, and answers (RFC 5782 5).
+const ALWAYS_LISTED: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
+
+/// An address, and the name that it greets with.
+type Source = (IpAddr, String);
+
+/// Looks up all source addresses, or those of one virtual MTA.
+pub(crate) async fn check(
+    ports: &Ports,
+    request: proto::CheckSourcesRequest,
+) -> Result<proto::CheckSourcesReply, Status> {
+    let proto::CheckSourcesRequest { vmta, blocklists } = request;
+    if blocklists.len() > LISTS_MAX || blocklists.iter().any(String::is_empty) {
+        return Err(refused(format_args!("name 1 to {LISTS_MAX} blocklists, or none")));
+    }
+    let config = ports.runtime.config();
+    if !vmta.is_empty() && !config.vmtas.contains_key(&vmta) {
+        return Err(refused(format_args!("there is no virtual MTA `{vmta}`")));
+    }
+    let checks = sources(&config, &vmta).into_iter().map(|(source, vmtas)| {
+        let (dns, blocklists) = (&*ports.dns, &blocklists);
+        async move { look_up(dns, blocklists, source, vmtas).await }
+    });
+    Ok(proto::CheckSourcesReply { sources: stream::iter(checks).buffered(AT_ONCE).collect().await })
+}
+
+/// Each source with the virtual MTAs that have it. None wanted means all.
+fn sources(config: &Config, wanted: &str) -> BTreeMap<Source, Vec<String>> {
+    let mut found: BTreeMap<Source, Vec<String>> = BTreeMap::new();
+    for (name, vmta) in &config.vmtas {
+        if !wanted.is_empty() && name != wanted {
+            continue;
+        }
+        for host in &vmta.source_hosts {
+            let greeting = host.host_name.as_ref().or(vmta.host_name.as_ref());
+            let greeting = greeting.unwrap_or(&config.server.host_name).to_lowercase();
+            found.entry((host.address, greeting)).or_default().push(name.clone());
+        }
+    }
+    found.values_mut().for_each(|vmtas| vmtas.sort_unstable());
+    found
+}
+
+async fn look_up(
+    dns: &dyn Resolve,
+    blocklists: &[String],
+    (address, greeting): Source,
+    vmtas: Vec<String>,
+) -> proto::CheckedSource {
+    let mut faults = Vec::new();
+    let names = dns.names(address).await.unwrap_or_else(|error| {
+        faults.push(match error {
+            DnsError::NoSuchDomain | DnsError::NoRecords => "no name in reverse DNS".to_owned(),
+            DnsError::Temporary(why) => format!("reverse DNS does not answer: {why}"),
+        });
+        Vec::new()
+    });
+    let mut astray = Vec::new();
+    for name in names.iter().take(NAMES_MAX) {
+        let Some(fault) = leads_astray(dns, name, address).await else {
+            // One that leads back is enough.
+            astray.clear();
+            break;
+        };
+        astray.push(format!("it is called {fault}"));
+    }
+    // A name that is told of already need not be told of twice.
+    let is_told = !astray.is_empty() && names.contains(&greeting);
+    faults.extend(astray);
+    if !is_told {
+        let fault = leads_astray(dns, &greeting, address).await;
+        faults.extend(fault.map(|fault| format!("it greets as {fault}")));
+    }
+    for list in blocklists {
+        faults.extend(listed(dns, list, address).await);
+    }
+    proto::CheckedSource { address: address.to_string(), greeting, vmtas, names, faults }
+}
+
+/// Why a name does not lead to an address.
+async fn leads_astray(dns: &dyn Resolve, name: &str, address: IpAddr) -> Option<String> {
+    match dns.addresses_in(name.to_owned(), Family::of(&address)).await {
+        Ok(found) if found.contains(&address) => None,
+        Ok(found) => Some(format!("{name}, which leads to {}", joined(&found))),
+        Err(DnsError::NoSuchDomain | DnsError::NoRecords) => {
+            Some(format!("{name}, which has no such address"))
+        }
+        Err(DnsError::Temporary(why)) => Some(format!("{name}, which is not to be found: {why}")),
+    }
+}
+
+/// What a blocklist says of an address, if it is not that all is well (RFC 5782).
+async fn listed(dns: &dyn Resolve, list: &str, address: IpAddr) -> Option<String> {
+    let ask = |address| dns.addresses_in(format!("{}.{list}", reversed(address)), Family::V4);
+    let found = match ask(address).await {
+        Ok(found) => found,
+        Err(DnsError::Temporary(why)) => return Some(format!("{list} does not answer: {why}")),
+        // A name that was mistyped has nothing against anybody.
+        Err(DnsError::NoSuchDomain | DnsError::NoRecords) => {
+            let test = ask(ALWAYS_LISTED).await;
+            let is_none = matches!(test, Err(DnsError::NoSuchDomain | DnsError::NoRecords));
+            return is_none.then(|| format!("{list} is no blocklist: it does not have 127.0.0.2"));
+        }
+    };
+    let codes = joined(&found);
+    // By these, large lists refuse to answer name servers that many use.
+    let refuses = codes.contains("127.255.255.");
+    Some(match found.iter().all(IpAddr::is_loopback) {
+        true if refuses => format!("{list} does not answer this node's name server ({codes})"),
+        true => format!("listed by {list} ({codes})"),
+        false => format!("{list} is no blocklist: it answers {codes}"),
+    })
+}
+
+fn joined(addresses: &[IpAddr]) -> String {
+    addresses.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// An address as blocklists name it.
+fn reversed(address: IpAddr) -> String {
+    let parts: Vec<String> = match address {
+        IpAddr::V4(v4) => v4.octets().iter().rev().map(u8::to_string).collect(),
+        IpAddr::V6(v6) => {
+            let nibbles = |byte: &u8| format!("{:x}.{:x}", byte & 15, byte >> 4);
+            v6.octets().iter().rev().map(nibbles).collect()
+        }
+    };
+    parts.join(".")
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_dns::Mx;
+    use futures_util::FutureExt as _;
+    use futures_util::future::{BoxFuture, ready};
+
+    use super::*;
+
+    /// Knows one.example and two.example, of which only the first leads back, and two lists.
+    struct Zone;
+
+    impl Resolve for Zone {
+        fn mx(&self, _: String) -> BoxFuture<'_, Result<Vec<Mx>, DnsError>> {
+            ready(Err(DnsError::NoRecords)).boxed()
+        }
+
+        fn addresses(&self, host: String) -> BoxFuture<'_, Result<Vec<IpAddr>, DnsError>> {
+            let found: Result<Vec<IpAddr>, DnsError> = match host.as_str() {
+                "one.example" => Ok(vec![[192, 0, 2, 1].into()]),
+                "two.example" => Ok(vec![[192, 0, 2, 9].into()]),
+                "2.0.0.127.list.example" | "1.2.0.192.list.example" => {
+                    Ok(vec![[127, 0, 0, 2].into()])
+                }
+                "1.2.0.192.large.example" => Ok(vec![[127, 255, 255, 254].into()]),
+                "1.2.0.192.shop.example" => Ok(vec![[198, 51, 100, 1].into()]),
+                "1.2.0.192.slow.example" => Err(DnsError::Temporary("time-out".into())),
+                _ => Err(DnsError::NoSuchDomain),
+            };
+            ready(found).boxed()
+        }
+
+        fn names(&self, address: IpAddr) -> BoxFuture<'_, Result<Vec<String>, DnsError>> {
+            let found = match address.to_string().as_str() {
+                "192.0.2.1" => Ok(vec!["two.example".to_owned(), "one.example".to_owned()]),
+                "192.0.2.2" => Ok(vec!["two.example".to_owned()]),
+                _ => Err(DnsError::NoRecords),
+            };
+            ready(found).boxed()
+        }
+
+        fn clear_cache(&self) {}
+    }
+
+    #[tokio::test]
+    async fn an_address_needs_a_name_that_leads_back_and_a_place_on_no_list() {
+        for (address, greeting, lists, expected) in [
+            ("192.0.2.1", "one.example", "", &[][..]),
+            (
+                "192.0.2.1",
+                "two.example",
+                "",
+                &["it greets as two.example, which leads to 192.0.2.9"],
+            ),
+            (
+                "192.0.2.2",
+                "two.example",
+                "list.example",
+                &["it is called two.example, which leads to 192.0.2.9"],
+            ),
+            (
+                "192.0.2.3",
+                "gone.example",
+                "",
+                &["no name in reverse DNS", "it greets as gone.example, which has no such address"],
+            ),
+            (
+                "192.0.2.1",
+                "one.example",
+                "list.example large.example shop.example slow.example typo.example",
+                &[
+                    "listed by list.example (127.0.0.2)",
+                    "large.example does not answer this node's name server (127.255.255.254)",
+                    "shop.example is no blocklist: it answers 198.51.100.1",
+                    "slow.example does not answer: time-out",
+                    "typo.example is no blocklist: it does not have 127.0.0.2",
+                ],
+            ),
+        ] {
+            let lists: Vec<String> = lists.split_whitespace().map(str::to_owned).collect();
+            let source = (address.parse().unwrap(), greeting.to_owned());
+            let checked = look_up(&Zone, &lists, source, Vec::new()).await;
+            assert_eq!(checked.faults, expected, "{address}");
+        }
+    }
+
+    #[test]
+    fn sources_are_named_once_with_all_who_have_them() {
+        let text = "host-name MTA.example\nsmtp-source-host 192.0.2.1\n\
+                    <virtual-mta b>\n host-name b.example\n smtp-source-host 192.0.2.2\n\
+                    </virtual-mta>\n<virtual-mta a>\n smtp-source-host 192.0.2.2 b.example\n\
+                    smtp-source-host 192.0.2.1\n</virtual-mta>\n";
+        let config = Config::from_text(text).unwrap();
+        let shown = |wanted: &str| -> Vec<String> {
+            let sources = sources(&config, wanted).into_iter();
+            sources.map(|((ip, name), vmtas)| format!("{ip} {name} {}", vmtas.join(" "))).collect()
+        };
+        assert_eq!(shown(""), ["192.0.2.1 mta.example a {default}", "192.0.2.2 b.example a b"]);
+        assert_eq!(shown("b"), ["192.0.2.2 b.example b"]);
+    }
+
+    #[test]
+    fn lists_name_addresses_backwards() {
+        assert_eq!(reversed("192.0.2.1".parse().unwrap()), "1.2.0.192");
+        let expected = format!("7.0.0.0.{}8.b.d.0.1.0.0.2", "0.".repeat(20));
+        assert_eq!(reversed("2001:db8::7".parse().unwrap()), expected);
+    }
+}

@@ -1,0 +1,382 @@
+//! `resolve` and `trace`: what happens, or would happen, when a queue is sent.
+//!
+//! `resolve --connect` greets each host and tries its encryption as mail would find it: no mail is
+//! sent, and what it learns is shown and not kept.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{DEFAULT_VMTA, QueueName};
+use convoy_config::model::rollups::is_rollup;
+use convoy_config::settings::{DeliveryType, RouteHost, RouteTarget};
+use convoy_dns::{DnsError, Mx, Resolve};
+use convoy_proto::admin as proto;
+use convoy_state::meta::queue_pattern::QueuePattern;
+use futures_util::StreamExt as _;
+use futures_util::future::select_all;
+use futures_util::stream::BoxStream;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+
+use crate::ports::Visit;
+use crate::queues::pause::make_due;
+use crate::rpc::fan_out::{self, Scope};
+use crate::rpc::reply::{Stream, refused, stream};
+use crate::service::Ports;
+use crate::tls::mta_sts_tlsrpt;
+
+/// Hosts and addresses looked at in one run.
+const MOST_HOSTS: usize = 30;
+
+/// Follows the next connection of a queue, on whichever node that is. The queue is tried at once,
+/// so that there is one.
+pub(crate) async fn trace(
+    ports: &Arc<Ports>,
+    scope: Scope,
+    request: proto::TraceRequest,
+) -> Result<Stream<proto::TraceLine>, Status> {
+    let asked = one_queue(&request.queue)?;
+    let queue = ports.delivery.home(asked.clone()).await;
+    let request = proto::TraceRequest { queue: queue.to_string(), ..request };
+    let lines = ports.delivery.trace(queue.clone())?;
+    if request.retry_recipients {
+        let pattern = QueuePattern::parse(&request.queue).map_err(refused)?;
+        let now = Timestamp::now();
+        make_due(ports, &pattern, true, now, &mut std::collections::BTreeSet::new()).await?;
+    }
+    let (others, missing) = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| {
+        let request = request.clone();
+        async move { Ok(peer.trace(request).await?.into_inner()) }
+    })
+    .await;
+    let mut notes: Vec<String> = elsewhere(&asked, &queue).into_iter().collect();
+    notes.extend(
+        missing
+            .into_iter()
+            .map(|gone| format!("connections of n{} are not seen: {}", gone.node, gone.reason)),
+    );
+    ports.delivery.wake(queue);
+    let own = ReceiverStream::new(lines)
+        .map(|(at, text)| Ok(proto::TraceLine { at_ms: at.as_millis(), text }));
+    let mut all: Vec<BoxStream<'static, Result<proto::TraceLine, Status>>> = vec![own.boxed()];
+    all.extend(others.into_iter().map(|(_, lines)| lines.boxed()));
+    Ok(stream(move |items: Steps<proto::TraceLine>| async move {
+        for text in notes {
+            let line = proto::TraceLine { at_ms: Timestamp::now().as_millis(), text };
+            if items.send(Ok(line)).await.is_err() {
+                return Ok(());
+            }
+        }
+        tokio::select! {
+            () = items.closed() => Ok(()),
+            done = follow_first(all, &items) => done,
+        }
+    }))
+}
+
+/// The queue that is asked about, as its name is kept.
+fn one_queue(name: &str) -> Result<QueueName, Status> {
+    if QueuePattern::parse(name).map_err(refused)?.is_open() {
+        return Err(Status::invalid_argument("name one queue: DOMAIN or DOMAIN/VMTA, without *"));
+    }
+    let queue: QueueName = name.parse().map_err(refused)?;
+    Ok(QueueName { domain: mta_sts_tlsrpt::domain(&queue.domain)?, vmta: queue.vmta })
+}
+
+/// Says where the mail of a queue is that is not in it.
+fn elsewhere(asked: &QueueName, home: &QueueName) -> Option<String> {
+    (home != asked).then(|| format!("{} has its mail in the queue {home}", asked.domain))
+}
+
+/// Passes on the stream that has a line first, and leaves the others.
+async fn follow_first(
+    mut all: Vec<BoxStream<'static, Result<proto::TraceLine, Status>>>,
+    items: &Steps<proto::TraceLine>,
+) -> Result<(), Status> {
+    let mut chosen = loop {
+        if all.is_empty() {
+            return Ok(());
+        }
+        let (first, at, _) = select_all(all.iter_mut().map(|lines| lines.next())).await;
+        let lines = all.swap_remove(at);
+        // A node that goes away while it waits takes its connection with it.
+        if let Some(Ok(line)) = first {
+            if items.send(Ok(line)).await.is_err() {
+                return Ok(());
+            }
+            break lines;
+        }
+    };
+    drop(all);
+    while let Some(line) = chosen.next().await {
+        if items.send(Ok(line?)).await.is_err() {
+            return Ok(());
+        }
+    }
+    Ok(())
+}
+
+type Steps<T> = mpsc::Sender<Result<T, Status>>;
+
+/// How a domain is reached, as the settings of the queue say that has its mail.
+struct Route {
+    asked: QueueName,
+    /// Whose exchangers get the mail.
+    domain: String,
+    /// Only SMTP asks for exchangers.
+    delivery_type: DeliveryType,
+    /// `smtp-hosts`, level by level; empty means the exchangers of the domain.
+    hosts: Vec<Vec<RouteHost>>,
+    port: u16,
+    /// What to do with each host.
+    visit: Visit,
+}
+
+impl Route {
+    async fn of(ports: &Ports, asked: QueueName, request: &proto::ResolveRequest) -> Self {
+        let queue = ports.delivery.home(asked.clone()).await;
+        let config = ports.runtime.config();
+        let settings = config.queue(&queue.domain, &queue.vmta);
+        // In the queue of a rollup, each domain has its own exchangers.
+        let target = config.queue_domain(&asked.domain, &asked.vmta);
+        let domain = if is_rollup(&target) { asked.domain.clone() } else { target };
+        Self {
+            asked,
+            domain,
+            delivery_type: settings.delivery_type.clone(),
+            hosts: settings.smtp_hosts.clone(),
+            port: settings.default_smtp_port,
+            visit: Visit {
+                queue,
+                host: String::new(),
+                address: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
+                domain: None,
+                connect: request.connect,
+                use_dane: request.use_dane,
+                use_mta_sts: request.use_mta_sts,
+            },
+        }
+    }
+}
+
+/// A host to look at.
+struct Stop {
+    host: String,
+    port: u16,
+    /// The domain whose mail exchanger it is.
+    domain: Option<String>,
+}
+
+/// Tells how a domain would be reached.
+pub(crate) fn resolve(
+    ports: &Arc<Ports>,
+    request: proto::ResolveRequest,
+) -> Result<Stream<proto::ResolveStep>, Status> {
+    let vmta = if request.vmta.is_empty() { DEFAULT_VMTA } else { &request.vmta };
+    let asked = one_queue(&format!("{}/{vmta}", request.domain))?;
+    let ports = Arc::clone(ports);
+    Ok(stream(move |items| async move {
+        let teller = Teller { items };
+        let route = Route::of(&ports, asked, &request).await;
+        // An early end means that nobody listens any more.
+        let _told = follow(&teller, &route, &ports).await;
+        Ok(())
+    }))
+}
+
+/// The client went away.
+struct Gone;
+
+/// Sends steps.
+struct Teller {
+    items: Steps<proto::ResolveStep>,
+}
+
+impl Teller {
+    async fn tell(&self, kind: proto::StepKind, text: String) -> Result<(), Gone> {
+        let step = proto::ResolveStep { kind: kind.into(), text };
+        self.items.send(Ok(step)).await.map_err(|_| Gone)
+    }
+
+    async fn fact(&self, text: String) -> Result<(), Gone> {
+        self.tell(proto::StepKind::Fact, text).await
+    }
+
+    async fn problem(&self, text: String) -> Result<(), Gone> {
+        self.tell(proto::StepKind::Problem, text).await
+    }
+}
+
+async fn follow(teller: &Teller, route: &Route, ports: &Ports) -> Result<(), Gone> {
+    let dns = ports.dns.as_ref();
+    if let Some(text) = elsewhere(&route.asked, &route.visit.queue) {
+        teller.fact(format!("{text}, by whose settings it is sent")).await?;
+    }
+    if let Some(text) = not_by_smtp(&route.delivery_type) {
+        teller.fact(text).await?;
+        if let DeliveryType::Http(to) = &route.delivery_type {
+            addresses(teller, dns, &to.url.host).await?;
+            let queue = &route.visit.queue;
+            teller.fact(format!("the next post is shown by mtactl trace {queue}")).await?;
+        }
+        return Ok(());
+    }
+    let mut left = MOST_HOSTS;
+    let mut targets = Vec::new();
+    if route.hosts.is_empty() && is_rollup(&route.domain) {
+        let text = "has the mail of many domains, each with its own exchangers: name one of them";
+        return teller.problem(format!("{} {text}", route.domain)).await;
+    }
+    if route.hosts.is_empty() {
+        exchangers(teller, route, dns, &route.domain, &mut targets).await?;
+    } else {
+        teller.fact("smtp-hosts is set: the exchangers of the domain are not asked".into()).await?;
+        for host in route.hosts.iter().flatten() {
+            routed(teller, route, dns, host, &mut targets).await?;
+        }
+    }
+    let Visit { connect, use_dane, use_mta_sts, .. } = route.visit;
+    for stop in targets {
+        for address in addresses(teller, dns, &stop.host).await? {
+            if left == 0 {
+                return teller.fact(format!("only {MOST_HOSTS} addresses are looked at")).await;
+            }
+            left -= 1;
+            if connect || use_dane || use_mta_sts {
+                visit(teller, route, ports, &stop, address).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// What becomes of mail that no mail server gets; nothing when one does.
+fn not_by_smtp(delivery_type: &DeliveryType) -> Option<String> {
+    Some(match delivery_type {
+        DeliveryType::Smtp => return None,
+        DeliveryType::Discard { as_bounce: false } => {
+            "type discard: nothing is sent, and mail counts as delivered".to_owned()
+        }
+        DeliveryType::Discard { as_bounce: true } => {
+            "type discard: nothing is sent, and mail counts as bounced".to_owned()
+        }
+        DeliveryType::File { destination, .. } => format!("type file: mail goes to {destination}"),
+        DeliveryType::Pipe { command } => {
+            let program = command.first().map_or("a program", String::as_str);
+            format!("type pipe: mail is given to {program}")
+        }
+        DeliveryType::Http(to) => format!("type http-delivery: mail is posted to {}", to.url),
+        DeliveryType::Aside => "nothing is sent from this queue".to_owned(),
+        DeliveryType::Unavailable(name) => {
+            format!("type {name} lacks a setting for this domain: its mail waits")
+        }
+    })
+}
+
+/// One entry of `smtp-hosts`.
+async fn routed(
+    teller: &Teller,
+    route: &Route,
+    dns: &dyn Resolve,
+    host: &RouteHost,
+    targets: &mut Vec<Stop>,
+) -> Result<(), Gone> {
+    let port = host.port.unwrap_or(route.port);
+    let mut stop = |host: String| targets.push(Stop { host, port, domain: None });
+    match &host.target {
+        RouteTarget::Address(address) => {
+            stop(address.to_string());
+            teller.fact(format!("smtp-hosts {address}, port {port}")).await?;
+        }
+        RouteTarget::Host(name) => {
+            stop(name.clone());
+            teller.fact(format!("smtp-hosts {name}, port {port}")).await?;
+        }
+        RouteTarget::Mx(domain) => {
+            teller.fact(format!("smtp-hosts lookup-mx:{domain}, port {port}")).await?;
+            let before = targets.len();
+            exchangers(teller, route, dns, domain, targets).await?;
+            for target in &mut targets[before..] {
+                target.port = port;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Mail exchangers in order of preference; the domain itself when it has none (RFC 5321 5.1).
+async fn exchangers(
+    teller: &Teller,
+    route: &Route,
+    dns: &dyn Resolve,
+    domain: &str,
+    targets: &mut Vec<Stop>,
+) -> Result<(), Gone> {
+    match dns.mx(domain.to_owned()).await {
+        Ok(mut found) => {
+            found.sort();
+            found.truncate(MOST_HOSTS);
+            for Mx { preference, host } in found {
+                if host.is_empty() {
+                    teller.problem(format!("{domain} accepts no mail: null MX (RFC 7505)")).await?;
+                    continue;
+                }
+                teller.fact(format!("{domain} MX {preference} {host}")).await?;
+                let domain = Some(domain.to_owned());
+                targets.push(Stop { host, port: route.port, domain });
+            }
+            Ok(())
+        }
+        Err(DnsError::NoRecords) => {
+            let (host, of) = (domain.to_owned(), Some(domain.to_owned()));
+            targets.push(Stop { host, port: route.port, domain: of });
+            teller.fact(format!("{domain} has no MX record: its own address is used")).await
+        }
+        Err(error @ (DnsError::NoSuchDomain | DnsError::Temporary(_))) => {
+            teller.problem(format!("{domain} MX: {error}")).await
+        }
+    }
+}
+
+async fn addresses(teller: &Teller, dns: &dyn Resolve, host: &str) -> Result<Vec<IpAddr>, Gone> {
+    if let Ok(literal) = host.parse() {
+        return Ok(vec![literal]);
+    }
+    match dns.addresses(host.to_owned()).await {
+        Ok(found) => {
+            for address in found.iter().take(MOST_HOSTS) {
+                let kind = if address.is_ipv4() { "A" } else { "AAAA" };
+                teller.fact(format!("{host} {kind} {address}")).await?;
+            }
+            Ok(found)
+        }
+        Err(error) => {
+            teller.problem(format!("{host}: {error}")).await?;
+            Ok(Vec::new())
+        }
+    }
+}
+
+/// What mail would find there.
+async fn visit(
+    teller: &Teller,
+    route: &Route,
+    ports: &Ports,
+    stop: &Stop,
+    address: IpAddr,
+) -> Result<(), Gone> {
+    let visit = Visit {
+        host: stop.host.clone(),
+        address: SocketAddr::new(address, stop.port),
+        domain: stop.domain.clone(),
+        ..route.visit.clone()
+    };
+    let mut steps = ports.delivery.visit(visit);
+    while let Some(step) = steps.recv().await {
+        let text = step.text.chars().map(|c| if c.is_control() { '?' } else { c }).collect();
+        teller.tell(step.kind(), text).await?;
+    }
+    Ok(())
+}

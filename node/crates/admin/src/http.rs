@@ -1,0 +1,213 @@
+//! HTTP/1.1 for `health-listener` and the web monitor: accepts connections within bounds, and hands
+//! on their requests. Content is read for sites that want some, of posts alone.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use convoy_base::descriptors::{self, Consumer};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
+use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use rustls::{ServerConfig, ServerConnection};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use tracing::warn;
+
+/// Connections at the same time; whoever comes then waits.
+const MAX_CONNECTIONS: usize = 64;
+/// The same of clients that are not expected; whoever comes then is not heard.
+const MAX_STRANGERS: usize = 16;
+/// A request's head has to come within this time, and a connection idles no longer.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// A connection is closed after this time, however busy: its place is for others as well.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
+/// Most bytes of a request's head.
+const MAX_HEAD_BYTES: usize = 16 * 1024;
+/// Pause after accepting failed, for instance for want of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The first byte of a TLS handshake; no method begins with it.
+const HANDSHAKE: u8 = 0x16;
+
+pub(crate) const PLAIN: &str = "text/plain; charset=utf-8";
+
+/// What a client gets.
+pub(crate) type Answer = Response<Full<Bytes>>;
+
+/// A request, and who made it.
+pub(crate) struct Asked {
+    pub(crate) client: IpAddr,
+    pub(crate) encrypted: bool,
+    pub(crate) method: Method,
+    pub(crate) uri: Uri,
+    pub(crate) headers: HeaderMap,
+    /// What was posted, where the site wants it. None when that was too much, or broke off.
+    pub(crate) content: Option<Bytes>,
+}
+
+/// What a listener serves.
+pub(crate) trait Site: Send + Sync + 'static {
+    /// How the log calls it.
+    const NAME: &'static str;
+    /// Whose file descriptors its connections take.
+    const CONSUMER: Consumer = Consumer::Web;
+    /// Most bytes that are posted to it; 0 reads none.
+    const CONTENT_MAX: usize = 0;
+
+    /// Is this client expected? The others have places of their own, so that they cannot take all of
+    /// them.
+    fn knows(&self, _client: IpAddr) -> bool {
+        true
+    }
+
+    /// For clients that begin with a handshake.
+    fn tls(&self) -> Option<Arc<ServerConfig>> {
+        None
+    }
+
+    /// Hears how the handshake of a client ended.
+    fn shook_hands(&self, _client: IpAddr, _ended: Result<&ServerConnection, &io::Error>) {}
+
+    /// Answers one request.
+    fn answer(&self, asked: Asked) -> impl Future<Output = Answer> + Send;
+}
+
+/// A listener at work; it ends when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Listener {
+    address: SocketAddr,
+    task: JoinHandle<()>,
+}
+
+impl Listener {
+    /// Serves those who come to `socket`. To be called within the multi-thread runtime.
+    ///
+    /// # Errors
+    ///
+    /// When the socket has no address.
+    pub(crate) fn start<S: Site>(socket: TcpListener, site: Arc<S>) -> io::Result<Self> {
+        let address = socket.local_addr()?;
+        Ok(Self { address, task: tokio::spawn(accept(socket, site)) })
+    }
+
+    /// Where it listens.
+    pub(crate) const fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Ends, and returns when the address can be used again.
+    pub(crate) async fn close(mut self) {
+        self.task.abort();
+        let _ended = (&mut self.task).await;
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn accept<S: Site>(socket: TcpListener, site: Arc<S>) {
+    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let strangers = Arc::new(Semaphore::new(MAX_STRANGERS));
+    // Connections end with this task: the set is dropped with it.
+    let mut connections = JoinSet::new();
+    loop {
+        let (stream, client) = match socket.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                warn!("accepting a connection to the {} failed: {error}", S::NAME);
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+                continue;
+            }
+        };
+        while connections.try_join_next().is_some() {}
+        let client = client.ip().to_canonical();
+        let place = match site.knows(client) {
+            true => {
+                let place = Arc::clone(&places).acquire_owned().await.ok();
+                place.zip(Some(descriptors::lease(S::CONSUMER).await))
+            }
+            false => {
+                let place = Arc::clone(&strangers).try_acquire_owned().ok();
+                place.and_then(|place| Some((place, descriptors::try_lease(S::CONSUMER)?)))
+            }
+        };
+        let Some(place) = place else { continue };
+        let site = Arc::clone(&site);
+        connections.spawn(async move {
+            // A client that speaks no HTTP, or is slow, is nobody's concern.
+            let _ended = timeout(CONNECTION_TIMEOUT, serve(stream, client, site)).await;
+            drop(place);
+        });
+    }
+}
+
+/// Serves one connection: in TLS if it begins so and there is a certificate.
+async fn serve<S: Site>(stream: TcpStream, client: IpAddr, site: Arc<S>) {
+    let Some(config) = site.tls() else { return speak(stream, (client, false), site).await };
+    let mut first = [0];
+    let Ok(Ok(1)) = timeout(HEAD_TIMEOUT, stream.peek(&mut first)).await else { return };
+    if first != [HANDSHAKE] {
+        return speak(stream, (client, false), site).await;
+    }
+    let handshake = TlsAcceptor::from(config).accept(stream);
+    let ended = timeout(HEAD_TIMEOUT, handshake).await.unwrap_or_else(|late| Err(late.into()));
+    site.shook_hands(client, ended.as_ref().map(|stream| stream.get_ref().1));
+    if let Ok(stream) = ended {
+        speak(stream, (client, true), site).await;
+    }
+}
+
+async fn speak<S, T>(stream: T, (client, encrypted): (IpAddr, bool), site: Arc<S>)
+where
+    S: Site,
+    T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let service = service_fn(move |request: Request<Incoming>| {
+        let site = Arc::clone(&site);
+        async move {
+            let (head, body) = request.into_parts();
+            let (method, uri, headers) = (head.method, head.uri, head.headers);
+            let content = match method == Method::POST && S::CONTENT_MAX > 0 {
+                true => read(body, S::CONTENT_MAX).await,
+                false => Some(Bytes::new()),
+            };
+            let asked = Asked { client, encrypted, method, uri, headers, content };
+            Ok::<_, Infallible>(site.answer(asked).await)
+        }
+    });
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIMEOUT)
+        .max_buf_size(MAX_HEAD_BYTES)
+        .serve_connection(TokioIo::new(stream), service);
+    let _ended = connection.await;
+}
+
+async fn read(body: Incoming, most: usize) -> Option<Bytes> {
+    let read = Limited::new(body, most).collect().await.ok()?;
+    Some(read.to_bytes())
+}
+
+/// An answer that nobody is to keep.
+pub(crate) fn reply(status: StatusCode, kind: &'static str, text: String) -> Answer {
+    let mut reply = Response::new(Full::new(Bytes::from(text)));
+    *reply.status_mut() = status;
+    let headers = reply.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    reply
+}

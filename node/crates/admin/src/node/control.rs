@@ -1,0 +1,151 @@
+//! `reload`, `config check`, `show settings`, `rotate` and `drain`: passed on to
+//! their owners.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use convoy_base::id::{DEFAULT_VMTA, NodeId, QueueName};
+use convoy_dns::evict::forget;
+use convoy_proto::admin as proto;
+use tonic::{Request, Status};
+
+use crate::ports::CheckSource;
+use crate::rpc::caller;
+use crate::rpc::fan_out::{self, Scope};
+use crate::service::Ports;
+
+/// Settings in force for the mail of a domain.
+pub(crate) async fn settings(
+    ports: &Ports,
+    request: proto::SettingsRequest,
+) -> Result<proto::SettingsReply, Status> {
+    if request.domain.is_empty() {
+        return Err(Status::invalid_argument("say which domain: show settings DOMAIN[/VMTA]"));
+    }
+    let vmta = if request.vmta.is_empty() { DEFAULT_VMTA.to_owned() } else { request.vmta };
+    let mut queue = QueueName { domain: request.domain.to_ascii_lowercase(), vmta };
+    // `*` is no domain: who writes it wants to see what holds for the virtual MTA.
+    if !queue.domain.contains('*') {
+        queue = ports.delivery.home(queue).await;
+    }
+    let mut settings = ports.runtime.settings(&queue.domain, &queue.vmta)?;
+    settings.vmta.iter_mut().chain(&mut settings.queue).for_each(hide_password);
+    Ok(settings)
+}
+
+/// Passwords are not shown, whatever the configuration hands out.
+fn hide_password(setting: &mut proto::Setting) {
+    let is_given = !setting.value.is_empty() && setting.value != "\"\"";
+    if is_given && setting.name.ends_with("password") {
+        setting.value = "********".to_owned();
+    }
+}
+
+/// A node may take so long to read a configuration with all that it names.
+const RELOAD_DEADLINE: Duration = Duration::from_secs(60);
+
+/// Reads the configuration again, on all nodes that are meant.
+pub(crate) async fn reload(ports: &Ports, scope: Scope) -> Result<proto::ReloadReply, Status> {
+    let others = fan_out::ask(ports, scope, RELOAD_DEADLINE, |mut peer| async move {
+        Ok(peer.reload(proto::ReloadRequest {}).await?.into_inner())
+    });
+    let (own, (others, missing)) = tokio::join!(reload_here(ports), others);
+    let other = |(node, reply): (NodeId, proto::ReloadReply)| proto::NodeReload {
+        node: node.0,
+        applied: reply.applied,
+        diagnostics: reply.diagnostics,
+    };
+    let others = others.into_iter().map(other).collect();
+    Ok(proto::ReloadReply { others, missing, ..own? })
+}
+
+async fn reload_here(ports: &Ports) -> Result<proto::ReloadReply, Status> {
+    let diagnostics = ports.runtime.reload().await?;
+    let applied = is_valid(&diagnostics);
+    tracing::info!(
+        "{}",
+        if applied {
+            "configuration reloaded by administrator"
+        } else {
+            "configuration not reloaded: it has errors"
+        }
+    );
+    Ok(proto::ReloadReply { applied, diagnostics, ..proto::ReloadReply::default() })
+}
+
+/// Files of the node are checked for administrators alone, and so are texts, which may include some.
+pub(crate) fn may_check(request: &Request<proto::ConfigCheckRequest>) -> Result<(), Status> {
+    let running = proto::config_check_request::What::Path(String::new());
+    match &request.get_ref().what {
+        Some(what) if *what != running => caller::may_read_files(request),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Reads a configuration without putting it to use.
+pub(crate) async fn config_check(
+    ports: &Ports,
+    request: proto::ConfigCheckRequest,
+) -> Result<proto::ConfigCheckReply, Status> {
+    use proto::config_check_request::What;
+    let source = match request.what {
+        Some(What::Text(text)) => CheckSource::Text(text),
+        Some(What::Path(path)) if !path.is_empty() => CheckSource::File(PathBuf::from(path)),
+        Some(What::Path(_)) | None => CheckSource::Running,
+    };
+    let diagnostics = ports.runtime.check(source).await?;
+    Ok(proto::ConfigCheckReply { valid: is_valid(&diagnostics), diagnostics })
+}
+
+/// Warnings keep no configuration from being used.
+pub(crate) fn is_valid(diagnostics: &[proto::Diagnostic]) -> bool {
+    !diagnostics.iter().any(|one| one.severity() == proto::Severity::Error)
+}
+
+/// Begins new accounting files.
+pub(crate) async fn rotate_acct(
+    ports: &Ports,
+    file: String,
+) -> Result<proto::RotateAcctReply, Status> {
+    let rotated = ports.accounting.rotate((!file.is_empty()).then_some(file)).await?;
+    Ok(proto::RotateAcctReply { rotated })
+}
+
+/// Begins a new log file, on all nodes that are meant.
+pub(crate) async fn rotate_log(
+    ports: &Ports,
+    scope: Scope,
+) -> Result<proto::RotateLogReply, Status> {
+    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
+        peer.rotate_log(proto::RotateLogRequest {}).await
+    });
+    let (own, (_, missing)) = tokio::join!(ports.runtime.rotate_log(), others);
+    own?;
+    Ok(proto::RotateLogReply { missing })
+}
+
+/// Forgets one domain, or all names where none is given, on all nodes that are meant.
+pub(crate) async fn clear_dns_cache(
+    ports: &Ports,
+    scope: Scope,
+    request: proto::ClearDnsCacheRequest,
+) -> proto::ClearDnsCacheReply {
+    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| {
+        let request = request.clone();
+        async move { peer.clear_dns_cache(request).await }
+    });
+    let own = async {
+        match request.domain.as_str() {
+            "" => ports.dns.clear_cache(),
+            domain => forget(ports.dns.as_ref(), domain).await,
+        }
+    };
+    let ((), (_, missing)) = tokio::join!(own, others);
+    proto::ClearDnsCacheReply { missing }
+}
+
+/// Hands everything over to other nodes.
+pub(crate) async fn drain(ports: &Ports) -> Result<proto::DrainReply, Status> {
+    tracing::info!("drain asked for by administrator");
+    Ok(ports.runtime.drain().await?)
+}

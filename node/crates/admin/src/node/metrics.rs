@@ -1,0 +1,536 @@
+//! Figures of the node in the text format of Prometheus.
+//!
+//! A small set with bounded labels: no queue, no address and no job is named, so that the number
+//! of series does not grow with the mail.
+
+use std::fmt::{Display, Write as _};
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::GroupId;
+use convoy_message::TlsTally;
+use convoy_message::attempt_stats::{Attempts, BOUNDS_S, SUBJECTS};
+use convoy_proto::admin as proto;
+
+use super::health::Unready;
+use super::window::Tally;
+use crate::ports::{CertificateFigures, Leadership, NodeFigures};
+
+/// What the format is called in HTTP.
+pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// All that is shown.
+pub(crate) struct Figures {
+    pub(crate) now: Timestamp,
+    pub(crate) version: &'static str,
+    pub(crate) node: NodeFigures,
+    pub(crate) readiness: Result<(), Unready>,
+    pub(crate) groups: Vec<Leadership>,
+    /// Whether the log of a group is stalled, for the groups that this node can speak for.
+    pub(crate) stalls: Vec<(GroupId, bool)>,
+    pub(crate) certificates: Vec<CertificateFigures>,
+    /// Recipients marked since the start, as nobody knows what came of their last attempt.
+    pub(crate) unknown: u64,
+    /// Queues with recipients in partitions that this node leads, their recipients and bytes.
+    pub(crate) queues: u64,
+    pub(crate) recipients: u64,
+    pub(crate) bytes: u64,
+    /// When the oldest message in these queues was received.
+    pub(crate) oldest: Option<Timestamp>,
+    /// Of the recipients those whose queue is held, by what.
+    pub(crate) held: [(&'static str, u64); 2],
+    pub(crate) inbound: u64,
+    pub(crate) outbound: u64,
+    pub(crate) accepted: Tally,
+    pub(crate) delivered: Tally,
+    pub(crate) attempts: Attempts,
+    /// Accounting rows that the collector does not have yet.
+    pub(crate) waiting_rows: u64,
+    /// They do not reach it, or files cannot be written.
+    pub(crate) accounting_fails: bool,
+    /// Accounting files that this node posts to web servers.
+    pub(crate) webhooks: Vec<(String, proto::AcctWebhook)>,
+    /// Sessions with other servers since the start.
+    pub(crate) tls: TlsTally,
+    /// Handshakes with clients since the start.
+    pub(crate) client_tls: TlsTally,
+    /// DKIM signatures made since the start, and those that were asked for and not made.
+    pub(crate) signatures: (u64, u64),
+}
+
+const SECONDS_A_DAY: f64 = 86_400.0;
+
+/// The whole text.
+pub(crate) fn text(figures: &Figures) -> String {
+    let mut page = Page::default();
+    node(&mut page, figures);
+    damage(&mut page, &figures.node);
+    mail(&mut page, figures);
+    attempts(&mut page, &figures.attempts);
+    accounting(&mut page, figures);
+    tls(&mut page, &figures.tls);
+    client_tls(&mut page, &figures.client_tls);
+    tunnels(&mut page, figures.node.tunnels);
+    groups(&mut page, &figures.groups);
+    stalls(&mut page, &figures.stalls);
+    let days = |at: Timestamp| {
+        let (then, now) = (at.as_millis() as f64, figures.now.as_millis() as f64);
+        format!("{:.3}", (then - now) / 1000.0 / SECONDS_A_DAY)
+    };
+    let certificates = figures.certificates.iter();
+    page.family(
+        "convoy_certificate_days_left",
+        "gauge",
+        "Days until a certificate expires; negative when it has.",
+        certificates.map(|known| (label("certificate", &known.name), days(known.expires_at))),
+    );
+    page.text
+}
+
+fn node(page: &mut Page, figures: &Figures) {
+    let node = &figures.node;
+    let labels = format!(
+        "{},{},{}",
+        label("version", figures.version),
+        label("node", &node.node.to_string()),
+        label("host", &node.host_name)
+    );
+    page.family("convoy_info", "gauge", "Which node and program this is.", [(labels, 1)]);
+    let ready = u8::from(figures.readiness.is_ok());
+    page.one("convoy_ready", "gauge", "1 while the node accepts mail.", ready);
+    let why = figures.readiness.err().map(|why| (label("reason", &why.to_string()), 1));
+    page.family("convoy_unready", "gauge", "1 while it does not, with the reason.", why);
+    let started = node.started.as_secs();
+    page.one("convoy_start_time_seconds", "gauge", "When the node started, Unix time.", started);
+    let free = node.free_bytes;
+    page.one("convoy_store_free_bytes", "gauge", "Free on the file system of the spool.", free);
+    page.one("convoy_store_size_bytes", "gauge", "Size of that file system.", node.size_bytes);
+    page.one("convoy_memory_bytes", "gauge", "Memory that the node has.", node.memory_bytes);
+    let about = "Memory of the machine, or what the node may have of it.";
+    page.one("convoy_memory_limit_bytes", "gauge", about, node.most_memory_bytes);
+}
+
+/// The number of series is bounded by the number of records that a node keeps.
+fn damage(page: &mut Page, node: &NodeFigures) {
+    let series = node.damage.iter().map(|damage| {
+        let file = label("file", &damage.path.to_string_lossy());
+        let (kind, state) = (damage.kind.name(), damage.repair.name());
+        (format!("{},{file},{}", label("kind", kind), label("state", state)), 1)
+    });
+    let about = "1 for each damaged file; its state is repairing, repaired (for a day) or lost.";
+    page.family("convoy_damaged_files", "gauge", about, series);
+}
+
+fn mail(page: &mut Page, figures: &Figures) {
+    let about = "Recipients in queues, in the partitions that this node leads.";
+    page.one("convoy_queue_recipients", "gauge", about, figures.recipients);
+    let about = "Bytes of their messages, counted once per recipient.";
+    page.one("convoy_queue_bytes", "gauge", about, figures.bytes);
+    page.one("convoy_queues", "gauge", "Queues with recipients, as above.", figures.queues);
+    let age_s = figures.oldest.map(|oldest| figures.now.since(oldest).as_secs());
+    page.family(
+        "convoy_queue_oldest_seconds",
+        "gauge",
+        "How long the oldest message in these queues has waited; nothing when they are empty.",
+        age_s.map(|age_s| (String::new(), age_s)),
+    );
+    page.family(
+        "convoy_queue_held_recipients",
+        "gauge",
+        "Recipients, as above, in queues that are paused or in back-off mode.",
+        figures.held.map(|(by, n)| (label("by", by), n)),
+    );
+    let about =
+        "Recipients marked since the start, as nobody knows whether they got their message.";
+    page.one("convoy_unknown_recipients_total", "counter", about, figures.unknown);
+    let directions = [("in", figures.inbound), ("out", figures.outbound)];
+    page.family(
+        "convoy_connections",
+        "gauge",
+        "Open SMTP connections.",
+        directions.map(|(direction, n)| (label("direction", direction), n)),
+    );
+    let both = [("accepted", figures.accepted), ("delivered", figures.delivered)];
+    for (what, tally) in both {
+        for (unit, n) in
+            [("messages", tally.messages), ("recipients", tally.recipients), ("bytes", tally.bytes)]
+        {
+            let name = format!("convoy_{what}_{unit}_total");
+            page.one(&name, "counter", &format!("{unit} {what} since the start."), n);
+        }
+    }
+    let (made, missing) = figures.signatures;
+    page.family(
+        "convoy_dkim_signatures_total",
+        "counter",
+        "DKIM signatures that were asked for since the start: made, or missing for want of a key.",
+        [("made", made), ("missing", missing)].map(|(name, n)| (label("result", name), n)),
+    );
+}
+
+fn attempts(page: &mut Page, attempts: &Attempts) {
+    let about = "Times that a recipient was refused for now, since the start.";
+    page.one("convoy_deferred_recipients_total", "counter", about, attempts.deferred);
+    let about = "Recipients held since the start because their result could not be recorded.";
+    page.one("convoy_unrecorded_recipients_total", "counter", about, attempts.unrecorded);
+    page.family(
+        "convoy_bounced_recipients_total",
+        "counter",
+        "Recipients that bounced since the start, by what their status code is about.",
+        SUBJECTS.into_iter().zip(attempts.bounced).map(|(what, n)| (label("about", what), n)),
+    );
+    let name = "convoy_delivery_seconds";
+    page.head(name, "histogram", "From reception to delivery, for each recipient.");
+    let bounds = BOUNDS_S.into_iter().map(|bound| bound.to_string()).chain(["+Inf".to_owned()]);
+    let mut count = 0;
+    for (bound, more) in bounds.zip(attempts.delivered) {
+        count += more;
+        page.line(&format!("{name}_bucket"), &label("le", &bound), count);
+    }
+    page.line(&format!("{name}_sum"), "", attempts.delivered_after_s);
+    page.line(&format!("{name}_count"), "", count);
+}
+
+/// Of webhooks there are as many as the configuration has, and only where records are collected.
+fn accounting(page: &mut Page, figures: &Figures) {
+    let about = "Accounting rows on their way to the collector.";
+    page.one("convoy_accounting_rows_waiting", "gauge", about, figures.waiting_rows);
+    let about = "1 while they do not reach it, or accounting files cannot be written.";
+    let failing = u8::from(figures.accounting_fails);
+    page.one("convoy_accounting_failing", "gauge", about, failing);
+    let all = |value: fn(&proto::AcctWebhook) -> u64| {
+        figures.webhooks.iter().map(move |(file, known)| (label("file", file), value(known)))
+    };
+    let about = "Finished batches of accounting records that their web server does not have.";
+    page.family("convoy_webhook_batches_waiting", "gauge", about, all(|known| known.waiting));
+    let about = "Batches that it took since this node began to post.";
+    page.family("convoy_webhook_batches_posted_total", "counter", about, all(|known| known.posted));
+    let about = "1 while the web server does not take all.";
+    let failing = all(|known| u64::from(known.failing_ms > 0));
+    page.family("convoy_webhook_failing", "gauge", about, failing);
+}
+
+fn tls(page: &mut Page, tally: &TlsTally) {
+    // In this order whatever was seen first, so that a series does not move.
+    let protocols = ["TLSv1.2", "TLSv1.3"].map(|name| (name, tally.protocols.of(name)));
+    page.family(
+        "convoy_tls_sessions_total",
+        "counter",
+        "Sessions with other servers since the start, by protocol.",
+        protocols
+            .into_iter()
+            .chain([("none", tally.clear)])
+            .map(|(n, v)| (label("protocol", n), v)),
+    );
+    let full = tally.encrypted.saturating_sub(tally.resumed);
+    let outcomes = [
+        ("full", full),
+        ("resumed", tally.resumed),
+        ("clear", tally.clear),
+        ("failed", tally.failed),
+    ];
+    page.family(
+        "convoy_tls_outcomes_total",
+        "counter",
+        "Attempts at hosts since the start: TLS with a full handshake or resumed, clear text, none.",
+        outcomes.map(|(name, count)| (label("outcome", name), count)),
+    );
+    let verdicts = ["Verified", "Trusted", "Untrusted", "Anonymous"];
+    page.family(
+        "convoy_tls_verdicts_total",
+        "counter",
+        "What the certificates of other servers were worth.",
+        verdicts.map(|name| (label("verdict", name), tally.verdicts.of(name))),
+    );
+}
+
+/// Ciphers and kinds of failures have a series each from the first on that was seen.
+fn client_tls(page: &mut Page, tally: &TlsTally) {
+    let protocols = ["TLSv1.2", "TLSv1.3"].map(|name| (name, tally.protocols.of(name)));
+    page.family(
+        "convoy_inbound_tls_sessions_total",
+        "counter",
+        "Handshakes made with clients since the start, by protocol.",
+        protocols.map(|(name, count)| (label("protocol", name), count)),
+    );
+    let about = "Those that resumed an earlier session.";
+    page.one("convoy_inbound_tls_resumed_total", "counter", about, tally.resumed);
+    let mut ciphers: Vec<(&str, u64)> = tally.ciphers.iter().collect();
+    ciphers.sort_unstable();
+    page.family(
+        "convoy_inbound_tls_ciphers_total",
+        "counter",
+        "Handshakes made with clients since the start, by cipher.",
+        ciphers.into_iter().map(|(name, count)| (label("cipher", name), count)),
+    );
+    let mut failures: Vec<(&str, u64)> =
+        tally.failures.iter().map(|(kind, known)| (kind.as_str(), known.count)).collect();
+    failures.sort_unstable();
+    page.family(
+        "convoy_inbound_tls_failures_total",
+        "counter",
+        "Handshakes with clients that failed since the start, by kind.",
+        failures.into_iter().map(|(kind, count)| (label("kind", kind), count)),
+    );
+}
+
+/// `for` other nodes, which this one has the source address for, and `through` other nodes.
+fn tunnels(page: &mut Page, t: proto::Tunnels) {
+    let sides = |here: u64, through: u64| {
+        [("for", here), ("through", through)].map(|(side, n)| (label("side", side), n))
+    };
+    let about = "Open connections by way of the node that has their source address.";
+    page.family("convoy_tunnels", "gauge", about, sides(t.open, t.through_open));
+    let about = "Those connections since the start.";
+    page.family("convoy_tunnels_opened_total", "counter", about, sides(t.opened, t.through_opened));
+    let about = "Connections of that kind that were refused or could not be made.";
+    page.family(
+        "convoy_tunnels_failed_total",
+        "counter",
+        about,
+        sides(t.refused, t.through_failed),
+    );
+    let about = "Bytes passed on for other nodes.";
+    let ways = [("to_server", t.bytes_to_servers), ("from_server", t.bytes_from_servers)];
+    let ways = ways.map(|(way, n)| (label("direction", way), n));
+    page.family("convoy_tunnel_bytes_total", "counter", about, ways);
+}
+
+fn groups(page: &mut Page, groups: &[Leadership]) {
+    let led = groups.iter().filter(|figures| figures.led).count();
+    page.one("convoy_groups_led", "gauge", "Raft groups that this node leads.", led);
+    let named = |figures: &Leadership| label("group", &figures.group.to_string());
+    page.family(
+        "convoy_group_has_leader",
+        "gauge",
+        "1 when this node knows a leader of the group.",
+        groups.iter().map(|figures| (named(figures), u8::from(figures.leader.is_some()))),
+    );
+    page.family(
+        "convoy_group_spare_nodes",
+        "gauge",
+        "In-sync nodes that a group can lose and go on, from its leader; nothing for a node alone.",
+        groups.iter().filter_map(|figures| Some((named(figures), figures.spare?))),
+    );
+}
+
+fn stalls(page: &mut Page, stalls: &[(GroupId, bool)]) {
+    page.family(
+        "convoy_group_stalled",
+        "gauge",
+        "1 while a group's log does not commit; from its leader, or from voters that have none.",
+        stalls.iter().map(|(group, is)| (label("group", &group.to_string()), u8::from(*is))),
+    );
+}
+
+/// `name="value"`.
+fn label(name: &str, value: &str) -> String {
+    let escaped = value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+    format!("{name}=\"{escaped}\"")
+}
+
+#[derive(Default)]
+struct Page {
+    text: String,
+}
+
+impl Page {
+    /// A metric without labels.
+    fn one(&mut self, name: &str, kind: &str, about: &str, value: impl Display) {
+        self.family(name, kind, about, [(String::new(), value)]);
+    }
+
+    /// A metric with a value per set of labels.
+    fn family<V: Display>(
+        &mut self,
+        name: &str,
+        kind: &str,
+        about: &str,
+        values: impl IntoIterator<Item = (String, V)>,
+    ) {
+        self.head(name, kind, about);
+        for (labels, value) in values {
+            self.line(name, &labels, value);
+        }
+    }
+
+    /// What follows. Writing into a string does not fail.
+    fn head(&mut self, name: &str, kind: &str, about: &str) {
+        let _ = writeln!(self.text, "# HELP {name} {about}\n# TYPE {name} {kind}");
+    }
+
+    fn line(&mut self, name: &str, labels: &str, value: impl Display) {
+        let _ = if labels.is_empty() {
+            writeln!(self.text, "{name} {value}")
+        } else {
+            writeln!(self.text, "{name}{{{labels}}} {value}")
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_base::id::NodeId;
+
+    use super::*;
+    use crate::testing::node_figures;
+
+    fn tally() -> TlsTally {
+        let mut tally =
+            TlsTally { encrypted: 15, resumed: 3, clear: 16, failed: 17, ..TlsTally::default() };
+        tally.protocols.add("TLSv1.3", 15);
+        tally.verdicts.add("Untrusted", 15);
+        tally
+    }
+
+    fn client_tally() -> TlsTally {
+        let mut tally = TlsTally { encrypted: 29, resumed: 30, ..TlsTally::default() };
+        tally.protocols.add("TLSv1.2", 31);
+        tally.ciphers.add("TLS_AES_256_GCM_SHA384", 32);
+        tally.ciphers.add("ECDHE-RSA-AES128-GCM-SHA256", 33);
+        tally.fail("not TLS", Timestamp(1), "why");
+        tally
+    }
+
+    #[test]
+    fn every_figure_has_its_line() {
+        let figures = Figures {
+            now: Timestamp(86_400_000),
+            version: "1.2.3",
+            node: NodeFigures {
+                node: NodeId(2),
+                host_name: "a \"b\" \\c".to_owned(),
+                started: Timestamp(5_500),
+                free_bytes: 77,
+                size_bytes: 78,
+                memory_bytes: 79,
+                most_memory_bytes: 80,
+                tunnels: proto::Tunnels {
+                    open: 21,
+                    opened: 22,
+                    refused: 23,
+                    bytes_to_servers: 24,
+                    bytes_from_servers: 25,
+                    through_open: 26,
+                    through_opened: 27,
+                    through_failed: 28,
+                },
+                ..node_figures()
+            },
+            readiness: Err(Unready::NoLeader),
+            groups: vec![
+                Leadership {
+                    group: GroupId::META,
+                    leader: Some(NodeId(2)),
+                    led: true,
+                    spare: Some(1),
+                },
+                Leadership { group: GroupId(2), leader: None, led: false, spare: None },
+            ],
+            stalls: vec![(GroupId(2), true)],
+            certificates: vec![CertificateFigures {
+                name: "smtp".to_owned(),
+                expires_at: Timestamp(43_200_000),
+            }],
+            unknown: 36,
+            queues: 3,
+            recipients: 4,
+            bytes: 5,
+            oldest: Some(Timestamp(86_357_000)),
+            held: [("pause", 37), ("backoff", 38)],
+            inbound: 6,
+            outbound: 7,
+            accepted: Tally { recipients: 8, messages: 9, bytes: 10 },
+            delivered: Tally { recipients: 11, messages: 12, bytes: 13 },
+            attempts: Attempts {
+                deferred: 39,
+                bounced: [0, 40, 0, 0, 0, 0, 0, 41],
+                delivered: [1, 0, 2, 0, 0, 0, 0, 4],
+                delivered_after_s: 42.5,
+                unrecorded: 43,
+            },
+            waiting_rows: 14,
+            accounting_fails: true,
+            webhooks: vec![(
+                "hook.json".to_owned(),
+                proto::AcctWebhook { waiting: 34, posted: 35, failing_ms: 1, ..Default::default() },
+            )],
+            tls: tally(),
+            client_tls: client_tally(),
+            signatures: (18, 19),
+        };
+        let text = text(&figures);
+        for line in [
+            r#"convoy_info{version="1.2.3",node="n2",host="a \"b\" \\c"} 1"#,
+            r#"convoy_group_stalled{group="p0"} 1"#,
+            "convoy_ready 0",
+            r#"convoy_unready{reason="no partition has a leader"} 1"#,
+            "convoy_start_time_seconds 5",
+            "convoy_store_free_bytes 77",
+            "convoy_store_size_bytes 78",
+            "convoy_memory_bytes 79",
+            "convoy_memory_limit_bytes 80",
+            "convoy_queues 3",
+            "convoy_queue_recipients 4",
+            "convoy_queue_bytes 5",
+            "convoy_queue_oldest_seconds 43",
+            r#"convoy_queue_held_recipients{by="pause"} 37"#,
+            r#"convoy_queue_held_recipients{by="backoff"} 38"#,
+            r#"convoy_connections{direction="in"} 6"#,
+            r#"convoy_connections{direction="out"} 7"#,
+            "convoy_accepted_recipients_total 8",
+            "convoy_accepted_messages_total 9",
+            "convoy_accepted_bytes_total 10",
+            "convoy_delivered_recipients_total 11",
+            "convoy_delivered_messages_total 12",
+            "convoy_delivered_bytes_total 13",
+            "convoy_deferred_recipients_total 39",
+            r#"convoy_bounced_recipients_total{about="address"} 40"#,
+            r#"convoy_bounced_recipients_total{about="policy"} 41"#,
+            r#"convoy_delivery_seconds_bucket{le="1"} 1"#,
+            r#"convoy_delivery_seconds_bucket{le="60"} 3"#,
+            r#"convoy_delivery_seconds_bucket{le="+Inf"} 7"#,
+            "convoy_delivery_seconds_sum 42.5",
+            "convoy_delivery_seconds_count 7",
+            "convoy_unknown_recipients_total 36",
+            "convoy_unrecorded_recipients_total 43",
+            "convoy_accounting_rows_waiting 14",
+            "convoy_accounting_failing 1",
+            r#"convoy_webhook_batches_waiting{file="hook.json"} 34"#,
+            r#"convoy_webhook_batches_posted_total{file="hook.json"} 35"#,
+            r#"convoy_webhook_failing{file="hook.json"} 1"#,
+            r#"convoy_dkim_signatures_total{result="made"} 18"#,
+            r#"convoy_dkim_signatures_total{result="missing"} 19"#,
+            r#"convoy_tls_sessions_total{protocol="TLSv1.3"} 15"#,
+            r#"convoy_tls_sessions_total{protocol="TLSv1.2"} 0"#,
+            r#"convoy_tls_sessions_total{protocol="none"} 16"#,
+            r#"convoy_tls_outcomes_total{outcome="full"} 12"#,
+            r#"convoy_tls_outcomes_total{outcome="resumed"} 3"#,
+            r#"convoy_tls_outcomes_total{outcome="clear"} 16"#,
+            r#"convoy_tls_outcomes_total{outcome="failed"} 17"#,
+            r#"convoy_tls_verdicts_total{verdict="Untrusted"} 15"#,
+            r#"convoy_inbound_tls_sessions_total{protocol="TLSv1.2"} 31"#,
+            r#"convoy_inbound_tls_sessions_total{protocol="TLSv1.3"} 0"#,
+            "convoy_inbound_tls_resumed_total 30",
+            r#"convoy_inbound_tls_ciphers_total{cipher="TLS_AES_256_GCM_SHA384"} 32"#,
+            r#"convoy_inbound_tls_ciphers_total{cipher="ECDHE-RSA-AES128-GCM-SHA256"} 33"#,
+            r#"convoy_inbound_tls_failures_total{kind="not TLS"} 1"#,
+            r#"convoy_tunnels{side="for"} 21"#,
+            r#"convoy_tunnels_opened_total{side="for"} 22"#,
+            r#"convoy_tunnels_failed_total{side="for"} 23"#,
+            r#"convoy_tunnel_bytes_total{direction="to_server"} 24"#,
+            r#"convoy_tunnel_bytes_total{direction="from_server"} 25"#,
+            r#"convoy_tunnels{side="through"} 26"#,
+            r#"convoy_tunnels_opened_total{side="through"} 27"#,
+            r#"convoy_tunnels_failed_total{side="through"} 28"#,
+            "convoy_groups_led 1",
+            r#"convoy_group_has_leader{group="meta"} 1"#,
+            r#"convoy_group_has_leader{group="p0"} 0"#,
+            r#"convoy_group_spare_nodes{group="meta"} 1"#,
+            r#"convoy_certificate_days_left{certificate="smtp"} -0.500"#,
+        ] {
+            assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
+        }
+        let samples = text.lines().filter(|line| !line.starts_with('#')).count();
+        assert_eq!(samples, 81, "{text}");
+    }
+}

@@ -1,0 +1,153 @@
+//! `health-listener`: health and figures over HTTP, for load balancers and monitoring.
+//!
+//! Answers three paths and changes nothing; whoever can connect may read, so it says nothing about
+//! mail but sums.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::descriptors::Consumer;
+use convoy_base::id::{GroupId, QueueName};
+use convoy_state::meta::queue_pattern::Held;
+use convoy_state::model::QueueFigures;
+use hyper::{Method, StatusCode};
+use tokio::net::TcpListener;
+
+use super::health::{self, Unready};
+use super::metrics::{self, Figures};
+use super::process_metrics;
+use crate::http::{Answer, Asked, Listener, PLAIN, Site, reply};
+use crate::ports::HealthPort;
+use crate::queues::backoff::Modes;
+use crate::service::Ports;
+
+/// The listener at work; it ends when this is dropped.
+pub struct Probes(Listener);
+
+impl Probes {
+    /// Listens on `address`. To be called within the multi-thread runtime.
+    ///
+    /// # Errors
+    ///
+    /// When the socket cannot be opened.
+    pub async fn start(
+        address: SocketAddr,
+        ports: Arc<Ports>,
+        health: Arc<dyn HealthPort>,
+    ) -> std::io::Result<Self> {
+        let socket = TcpListener::bind(address).await?;
+        Ok(Self(Listener::start(socket, Arc::new(Node { ports, health }))?))
+    }
+
+    /// Where it listens.
+    #[must_use]
+    pub const fn address(&self) -> SocketAddr {
+        self.0.address()
+    }
+}
+
+struct Node {
+    ports: Arc<Ports>,
+    health: Arc<dyn HealthPort>,
+}
+
+impl Site for Node {
+    const NAME: &'static str = "health-listener";
+    const CONSUMER: Consumer = Consumer::Health;
+
+    async fn answer(&self, asked: Asked) -> Answer {
+        if asked.method != Method::GET && asked.method != Method::HEAD {
+            return reply(StatusCode::METHOD_NOT_ALLOWED, PLAIN, "only GET is answered\n".into());
+        }
+        match asked.uri.path() {
+            "/health/live" => reply(StatusCode::OK, PLAIN, "live\n".into()),
+            "/health/ready" => match self.readiness() {
+                Ok(()) => reply(StatusCode::OK, PLAIN, "ready\n".into()),
+                Err(reason) => {
+                    let text = format!("not ready: {reason}\n");
+                    reply(StatusCode::SERVICE_UNAVAILABLE, PLAIN, text)
+                }
+            },
+            "/metrics" => {
+                let text = metrics::text(&self.figures().await);
+                let process = tokio::task::spawn_blocking(process_metrics::metrics).await;
+                let text = text + &process.unwrap_or_default();
+                reply(StatusCode::OK, metrics::CONTENT_TYPE, text)
+            }
+            _ => {
+                let known = "there are /health/live, /health/ready and /metrics\n";
+                reply(StatusCode::NOT_FOUND, PLAIN, known.into())
+            }
+        }
+    }
+}
+
+impl Node {
+    fn readiness(&self) -> Result<(), Unready> {
+        let (groups, leaving) = (self.health.groups(), self.health.leaving());
+        let node = self.ports.runtime.figures();
+        health::ready(&node, &groups, leaving)?;
+        node.refusing.map_or(Ok(()), Err)
+    }
+
+    async fn figures(&self) -> Figures {
+        let ports = &self.ports;
+        let queues = ports.queue.queues();
+        let sum =
+            |of: fn(&QueueFigures) -> u64| queues.iter().map(|(_, figures)| of(figures)).sum();
+        let oldest = ports.queue.oldest_of_all().await;
+        let accounting = ports.accounting.figures().await.here;
+        Figures {
+            now: Timestamp::now(),
+            version: convoy_base::VERSION,
+            node: ports.runtime.figures(),
+            readiness: self.readiness(),
+            groups: self.health.groups(),
+            stalls: stalls(ports),
+            certificates: self.health.certificates(),
+            unknown: self.health.marked_unknown(),
+            queues: queues.len() as u64,
+            recipients: sum(|figures| figures.recipients),
+            bytes: sum(|figures| figures.bytes),
+            oldest,
+            held: held(ports, &queues),
+            inbound: ports.ingress.connections().current,
+            outbound: ports.delivery.connections().current,
+            accepted: ports.ingress.accepted(),
+            delivered: ports.delivery.delivered(),
+            attempts: ports.delivery.attempts(),
+            waiting_rows: accounting.waiting_rows,
+            accounting_fails: !accounting.error.is_empty(),
+            webhooks: accounting
+                .files
+                .into_iter()
+                .filter_map(|file| Some((file.target, file.webhook?)))
+                .collect(),
+            tls: ports.delivery.tls_since_start(),
+            client_tls: ports.ingress.tls_since_start(),
+            signatures: ports.delivery.signatures(),
+        }
+    }
+}
+
+/// A follower that hears its leader cannot tell whether the log commits, and reports nothing.
+fn stalls(ports: &Ports) -> Vec<(GroupId, bool)> {
+    let (me, groups) = (ports.cluster.me(), ports.cluster.groups().into_iter());
+    let known =
+        groups.filter(|one| one.stalled || (one.leader == Some(me) && one.voters.contains(&me)));
+    known.map(|one| (one.group, one.stalled)).collect()
+}
+
+/// Recipients in queues that are paused, and in those that are in back-off mode.
+fn held(ports: &Ports, queues: &[(QueueName, QueueFigures)]) -> [(&'static str, u64); 2] {
+    let (paused, modes) = (Held::new(&ports.queue.switches()), Modes::new(ports));
+    let sum = |is_held: &dyn Fn(&QueueName) -> bool| {
+        let held = queues.iter().filter(|(queue, _)| is_held(queue));
+        held.map(|(_, figures)| figures.recipients).sum()
+    };
+    [
+        ("pause", sum(&|queue| paused.paused_by(queue).is_some())),
+        ("backoff", sum(&|queue| modes.backoff(queue).is_some())),
+    ]
+}

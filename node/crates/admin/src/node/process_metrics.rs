@@ -1,0 +1,100 @@
+//! The standard Prometheus metrics of a process, read from `/proc`, and the metrics of the budget of
+//! file descriptors.
+
+use std::fmt::Display;
+use std::fs;
+
+use convoy_base::descriptors::{self, Consumer};
+use rustix::process::{Resource, getrlimit};
+
+/// `USER_HZ`, the unit of times in `/proc`. It is part of the Linux ABI.
+const TICKS_PER_SECOND: f64 = 100.0;
+
+/// The number of descriptors that this process has open.
+#[must_use]
+pub fn open_descriptors() -> Option<u32> {
+    // One of the entries is the directory that is being read.
+    let entries = fs::read_dir("/proc/self/fd").ok()?.count();
+    u32::try_from(entries.saturating_sub(1)).ok()
+}
+
+/// The metrics in the text format. A value that cannot be read is left out. Blocks.
+pub(crate) fn metrics() -> String {
+    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    let (stat, status) = (read("/proc/self/stat"), read("/proc/self/status"));
+    let bytes = |key| keyed(&status, key).map(|kib| kib * 1024);
+    let cpu = seconds(&stat, 14).zip(seconds(&stat, 15)).map(|(user, system)| user + system);
+    let booted = keyed(&read("/proc/stat"), "btime");
+    let started = booted.zip(seconds(&stat, 22)).map(|(booted, after)| booted as f64 + after);
+    let rounded = |value: Option<f64>| value.map(|value| format!("{value:.2}"));
+    let limit = getrlimit(Resource::Nofile).current;
+    [
+        metric("process_cpu_seconds_total", "User and system CPU time.", rounded(cpu)),
+        metric("process_resident_memory_bytes", "Resident memory size.", bytes("VmRSS:")),
+        metric("process_virtual_memory_bytes", "Virtual memory size.", bytes("VmSize:")),
+        metric("process_open_fds", "Open file descriptors.", open_descriptors()),
+        metric("process_max_fds", "The limit on open file descriptors.", limit),
+        metric("process_start_time_seconds", "Start of the process, Unix time.", rounded(started)),
+        metric("process_threads", "Operating system threads.", keyed(&status, "Threads:")),
+        shortages(),
+    ]
+    .concat()
+}
+
+fn shortages() -> String {
+    let name = "convoy_descriptor_shortages_total";
+    let line = |consumer: Consumer| {
+        format!("{name}{{consumer=\"{}\"}} {}\n", consumer.name(), descriptors::shortages(consumer))
+    };
+    let help = "Times that something was refused or had to wait for lack of file descriptors.";
+    head(name, help) + &Consumer::ALL.map(line).concat()
+}
+
+fn metric(name: &str, help: &str, value: Option<impl Display>) -> String {
+    value.map(|value| format!("{}{name} {value}\n", head(name, help))).unwrap_or_default()
+}
+
+fn head(name: &str, help: &str) -> String {
+    let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+    format!("# HELP {name} {help}\n# TYPE {name} {kind}\n")
+}
+
+/// A time in `/proc/self/stat`, by the number of its field in proc(5). The second field is the name of
+/// the program, which can contain spaces and parentheses.
+fn seconds(stat: &str, field: usize) -> Option<f64> {
+    let ticks: u64 = stat.rsplit_once(')')?.1.split_whitespace().nth(field - 3)?.parse().ok()?;
+    Some(ticks as f64 / TICKS_PER_SECOND)
+}
+
+/// The number that follows `key` at the start of a line.
+fn keyed(text: &str, key: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_are_counted_behind_the_name_of_the_program() {
+        let stat = "7 (a) b) S 1 7 7 0 -1 4194304 90 0 0 0 250 31 0 0 20 0 9 0 12345 1000 5";
+        assert_eq!([14, 15, 22].map(|n| seconds(stat, n)), [Some(2.5), Some(0.31), Some(123.45)]);
+        assert_eq!(seconds("", 14), None);
+    }
+
+    #[test]
+    fn this_process_has_plausible_metrics() {
+        let text = metrics();
+        let value = |name: &str| {
+            let line = text.lines().find_map(|line| line.strip_prefix(name));
+            line.unwrap_or_else(|| panic!("no {name} in {text}")).trim().parse::<f64>().unwrap()
+        };
+        assert!(value("process_cpu_seconds_total") >= 0.0 && value("process_threads") >= 1.0);
+        let resident = value("process_resident_memory_bytes");
+        assert!(1e6 < resident && resident <= value("process_virtual_memory_bytes"));
+        assert!((3.0..value("process_max_fds")).contains(&value("process_open_fds")));
+        let age = convoy_base::clock::Timestamp::now().as_secs() as f64
+            - value("process_start_time_seconds");
+        assert!((-2.0..86_400.0).contains(&age), "{age}");
+    }
+}

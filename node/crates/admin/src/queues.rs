@@ -1,0 +1,15 @@
+//! Admin commands that show and change queues and queued mail.
+
+pub(crate) mod backoff;
+mod filter;
+pub(crate) mod limits;
+pub(crate) mod message;
+pub(crate) mod oldest;
+mod paginate;
+pub(crate) mod pause;
+pub(crate) mod rates;
+pub(crate) mod recipients;
+mod reroute;
+pub(crate) mod show;
+pub(crate) mod warm_up;
+mod why;

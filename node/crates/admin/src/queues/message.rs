@@ -1,0 +1,338 @@
+//! `show message`: all that the cluster knows of one message.
+
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{MessageId, NodeId};
+use convoy_message::{Origin, Outcome, Recipient};
+use convoy_proto::admin as proto;
+use convoy_state::activity::Activity;
+use convoy_state::api::Located;
+use convoy_state::meta::queue_pattern::Held;
+use convoy_state::model::{Stored, UnknownAttempt, Waiting};
+use tonic::Status;
+
+use super::backoff::{Backoff, Modes};
+use super::why::Spent;
+use crate::accounting::rows::{filed, in_files, why_no_row};
+use crate::rpc::fan_out::{self, Scope};
+use crate::rpc::reply::refused;
+use crate::service::Ports;
+
+/// How long another node may take to find a message.
+const DEADLINE: Duration = Duration::from_secs(5);
+
+/// One message with all its recipients, as the node tells it that leads its partition; without a
+/// leader, as any replica knows it. The node that an operator asks looks for its past in accounting
+/// files, once for all nodes.
+pub(crate) async fn message(
+    ports: &Ports,
+    scope: Scope,
+    with_past: bool,
+    request: &proto::MessageRequest,
+) -> Result<proto::MessageReply, Status> {
+    let id: MessageId = request.id.trim().parse().map_err(refused)?;
+    if request.in_files {
+        return Ok(filed(ports, id).await);
+    }
+    let others = fan_out::ask(ports, scope, DEADLINE, |mut peer| async move {
+        let request = proto::MessageRequest { id: id.to_string(), in_files: false };
+        match peer.message(request).await {
+            Ok(reply) => Ok(Some(reply.into_inner())),
+            Err(status) if status.code() == tonic::Code::NotFound => Ok(None),
+            Err(status) => Err(status),
+        }
+    });
+    let (own, (others, missing)) = tokio::join!(here(ports, id), others);
+    let own = own.map(|reply| (ports.cluster.me(), reply));
+    let theirs = others.into_iter().filter_map(|(node, reply)| Some((node, reply?)));
+    // The leader knows best: other replicas may be behind.
+    let rank = |(node, reply): &(NodeId, proto::MessageReply)| {
+        (reply.leader == node.0, reply.finished.is_empty())
+    };
+    let best = own.into_iter().chain(theirs).max_by_key(rank).map(|(_, reply)| reply);
+    if !with_past {
+        return best.ok_or_else(|| Status::not_found(format!("{id} is not here")));
+    }
+    let best = match best {
+        Some(waits) if waits.finished.is_empty() => {
+            let waits = proto::MessageReply { missing, ..waits };
+            return Ok(so_far(ports, scope, id, waits).await);
+        }
+        best => best,
+    };
+    let filed = in_files(ports, scope, id).await;
+    let found = !filed.outcomes.is_empty();
+    let best = match best {
+        Some(best) => best,
+        None if found => proto::MessageReply { id: id.to_string(), ..Default::default() },
+        None => return Err(Status::not_found(absent(ports, id, &missing, &filed).await)),
+    };
+    let finished = match found {
+        true => FINISHED.to_owned(),
+        false => format!("{FINISHED}; {}{}", accounting_place(ports).await, why_no_row(&filed)),
+    };
+    let proto::MessageReply { outcomes, unnamed, cut, .. } = filed;
+    Ok(proto::MessageReply { missing, finished, outcomes, unnamed, cut, ..best })
+}
+
+/// A message that waits, with the attempts before the last one, and what became of recipients that
+/// are finished.
+async fn so_far(
+    ports: &Ports,
+    scope: Scope,
+    id: MessageId,
+    waits: proto::MessageReply,
+) -> proto::MessageReply {
+    if !waits.recipients.iter().any(|one| one.finished || one.attempts > 1) {
+        return waits;
+    }
+    let proto::MessageReply { outcomes, unnamed, cut, .. } = in_files(ports, scope, id).await;
+    proto::MessageReply { outcomes, unnamed, cut, ..waits }
+}
+
+const FINISHED: &str = "all its recipients are finished";
+
+/// Why a message was not found, and where to look.
+async fn absent(
+    ports: &Ports,
+    id: MessageId,
+    missing: &[proto::Missing],
+    filed: &proto::MessageReply,
+) -> String {
+    let gone: Vec<String> =
+        missing.iter().map(|gone| format!("n{}: {}", gone.node, gone.reason)).collect();
+    let gone = match gone.is_empty() {
+        true => String::new(),
+        false => format!(" (these nodes were not asked: {})", gone.join("; ")),
+    };
+    let place = accounting_place(ports).await;
+    let why = why_no_row(filed);
+    format!("no message {id} waits{gone}: it is finished, or never was here; {place}{why}")
+}
+
+/// Where rows of finished messages are.
+async fn accounting_place(ports: &Ports) -> String {
+    let figures = ports.accounting.figures().await;
+    let node = figures.collector.map(|node| format!(" of {node}")).unwrap_or_default();
+    let files: Vec<String> = figures.here.files.into_iter().map(|file| file.target).collect();
+    if files.is_empty() {
+        return format!("look in the accounting files{node}");
+    }
+    format!("look in the accounting files{node}: {}", files.join(", "))
+}
+
+/// What this node knows of a message.
+async fn here(ports: &Ports, id: MessageId) -> Option<proto::MessageReply> {
+    let Located { locator, term, stored } = ports.queue.find(id).await?;
+    let groups = ports.cluster.groups();
+    let group = groups.into_iter().find(|one| one.group == locator.group);
+    let me = ports.cluster.me();
+    let leader = match term {
+        Some(_) => Some(me),
+        None => group.as_ref().and_then(|group| group.leader),
+    };
+    let replicas = group.iter().flat_map(|g| g.voters.union(&g.learners));
+    let replicas = replicas.map(|node| node.0).collect();
+    let place = proto::MessageReply {
+        id: id.to_string(),
+        locator: locator.to_string(),
+        partition: locator.group.to_string(),
+        leader: leader.map_or(0, |node| node.0),
+        term: term.or(group.map(|group| group.term)).unwrap_or_default(),
+        replicas,
+        ..proto::MessageReply::default()
+    };
+    let Some(stored) = stored else {
+        return Some(proto::MessageReply { finished: FINISHED.to_owned(), ..place });
+    };
+    Some(describe(ports, &stored, leader, place))
+}
+
+fn describe(
+    ports: &Ports,
+    stored: &Stored,
+    leader: Option<NodeId>,
+    place: proto::MessageReply,
+) -> proto::MessageReply {
+    let activity = ports.delivery.activity();
+    let envelope = &stored.envelope;
+    let (held, modes) = (Held::new(&ports.queue.switches()), Modes::new(ports));
+    let now = Timestamp::now();
+    let spent = Spent::of(ports);
+    let recipient = |number: usize| {
+        let recipient = &envelope.recipients[number];
+        let queue = &recipient.queue;
+        let activity = activity.get(queue);
+        let is_connected = activity.is_some_and(|activity| activity.connections > 0);
+        let around = Around {
+            held: &held,
+            now,
+            leader,
+            here: leader == Some(ports.cluster.me()),
+            activity,
+            most: modes.most_connections(queue),
+            spent: spent.waiting_for(queue, is_connected),
+            backoff: modes.backoff(queue),
+        };
+        recipient_state(stored, number, &around)
+    };
+    proto::MessageReply {
+        orig: envelope.sender.to_string(),
+        received_ms: envelope.received_at.as_millis(),
+        bytes: envelope.size_bytes,
+        job_id: envelope.job.clone().unwrap_or_default(),
+        env_id: envelope.envid.clone().unwrap_or_default(),
+        vmta_pool: envelope.vmta_pool.clone().unwrap_or_default(),
+        origin: origin(&envelope.origin),
+        recipients: (0..envelope.recipients.len()).map(recipient).collect(),
+        ..place
+    }
+}
+
+fn origin(origin: &Origin) -> String {
+    match origin {
+        Origin::Smtp { helo, client, user, tls, .. } => {
+            let user = user.as_ref().map(|u| format!(", user {u}")).unwrap_or_default();
+            let tls = tls.as_ref().map(|t| format!(", {}", t.protocol)).unwrap_or_default();
+            format!("smtp from {helo} ({client}){user}{tls}")
+        }
+        Origin::Api { client, tls, .. } => {
+            let tls = tls.as_ref().map(|t| format!(", {}", t.protocol)).unwrap_or_default();
+            format!("http from {client}{tls}")
+        }
+        Origin::Pickup { host } => format!("pickup on {host}"),
+        Origin::Internal => "internal".to_owned(),
+    }
+}
+
+/// What decides whether a recipient is sent now.
+struct Around<'a> {
+    held: &'a Held,
+    now: Timestamp,
+    leader: Option<NodeId>,
+    /// This node leads: it knows what delivery does.
+    here: bool,
+    activity: Option<&'a Activity>,
+    /// Connections that the queue may have, and the directive that says so.
+    most: Option<(u32, &'static str)>,
+    /// What the queue waits for under limits that have nothing left.
+    spent: Option<String>,
+    backoff: Option<Backoff>,
+}
+
+fn recipient_state(stored: &Stored, number: usize, around: &Around<'_>) -> proto::RecipientState {
+    let recipient = &stored.envelope.recipients[number];
+    let state = proto::RecipientState {
+        rcpt: recipient.address.to_string(),
+        queue: recipient.queue.to_string(),
+        ..proto::RecipientState::default()
+    };
+    let Some(waiting) = stored.waiting.iter().find(|w| usize::from(w.recipient) == number) else {
+        return proto::RecipientState { finished: true, ..state };
+    };
+    let last = waiting.last.as_ref();
+    proto::RecipientState {
+        due_ms: waiting.due.as_millis(),
+        attempts: waiting.attempts,
+        first_attempt_ms: waiting.first_attempt_at.map_or(0, Timestamp::as_millis),
+        held: waiting.held,
+        last_status: last.map(|o| o.status.to_string()).unwrap_or_default(),
+        last_reply: last.map(explanation).unwrap_or_default(),
+        last_mta: last.map(|o| o.mta.clone()).unwrap_or_default(),
+        waiting_for: match &around.backoff {
+            None => why_not_now(stored, waiting, recipient, around),
+            Some(backoff) => {
+                let why = why_not_now(stored, waiting, recipient, around);
+                format!("{why}; its queue is in {backoff}")
+            }
+        },
+        unknown: waiting.unknown.map(unknown),
+        ..state
+    }
+}
+
+/// The reply that decided, or our reason.
+pub(crate) fn explanation(outcome: &Outcome) -> String {
+    if outcome.reply.is_empty() { outcome.reason.clone() } else { outcome.reply.clone() }
+}
+
+pub(crate) fn unknown(attempt: UnknownAttempt) -> proto::UnknownAttempt {
+    proto::UnknownAttempt {
+        node: attempt.node.0,
+        term: attempt.term,
+        at_ms: attempt.at.as_millis(),
+    }
+}
+
+/// Why the recipient is not sent at this moment, with what delivery knows of its queue.
+fn why_not_now(
+    stored: &Stored,
+    waiting: &Waiting,
+    recipient: &Recipient,
+    around: &Around<'_>,
+) -> String {
+    let Around { held, now, leader, here, activity, most, spent, .. } = around;
+    let queue = &recipient.queue;
+    let stands = waiting_for(stored, waiting, recipient, held, *now);
+    let ready = !waiting.held
+        && held.paused_by(queue).is_none()
+        && stored.envelope.job.as_deref().is_none_or(|job| !held.is_job_paused(job))
+        && waiting.due <= *now;
+    if leader.is_none() {
+        return format!("for a leader of {}: see mtactl cluster status", stored.locator.group);
+    }
+    if !ready || !*here {
+        return stands;
+    }
+    let retry_at = activity.and_then(|activity| activity.retry_at);
+    if let Some(until) = retry_at.filter(|until| until > now) {
+        let error = activity.and_then(|activity| activity.last_error.as_ref());
+        let error = error.map(|(_, text)| format!(" ({text})")).unwrap_or_default();
+        return format!(
+            "until its queue is tried again at {until}{error}: mtactl schedule {queue}"
+        );
+    }
+    if let Some(spent) = spent {
+        return spent.clone();
+    }
+    let Some(activity) = activity else { return stands };
+    if let Some((_, directive)) = most.filter(|(most, _)| activity.connections >= *most) {
+        let used = activity.connections;
+        return format!("for one of the {used} connections of its queue: {directive}");
+    }
+    match activity.events.last() {
+        Some(event) => format!("{stands} (last: {})", event.text),
+        None => stands,
+    }
+}
+
+/// What the recipient waits for at this moment, and the command that ends the wait.
+pub(crate) fn waiting_for(
+    stored: &Stored,
+    waiting: &Waiting,
+    recipient: &Recipient,
+    held: &Held,
+    now: Timestamp,
+) -> String {
+    let job = stored.envelope.job.as_deref().filter(|job| held.is_job_paused(job));
+    let queue = &recipient.queue;
+    match (waiting.held, held.paused_by(queue), job) {
+        (true, _, _) => {
+            let address = &recipient.address;
+            format!("until it is released: mtactl list --queue {queue} --rcpt {address} --release")
+        }
+        (false, Some(pattern), _) => {
+            format!("until its queue is resumed: mtactl resume queue '{pattern}'")
+        }
+        (false, None, Some(job)) => {
+            format!("until its job is resumed: mtactl resume job '{job}'")
+        }
+        (false, None, None) if waiting.due > now => {
+            format!("for its next attempt: mtactl schedule {queue} --retry-recipients")
+        }
+        (false, None, None) => {
+            format!("for a connection of its queue: mtactl show queues {queue}")
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! `reroute`: recipients that wait go on by other virtual MTAs.
+
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{Locator, QueueName};
+use convoy_config::model::pseudo_queues::sends_nothing;
+use convoy_proto::admin as proto;
+use convoy_proto::admin::list_item::Item;
+use convoy_state::model::Stored;
+use tonic::Status;
+
+use super::filter::Filter;
+use super::paginate::Walk;
+use super::recipients::Items;
+use crate::rpc::fan_out::Scope;
+use crate::service::Ports;
+
+/// The virtual MTAs that are asked for; none when something else is.
+pub(crate) fn goals(
+    ports: &Ports,
+    filter: &Filter,
+    request: &proto::ListRequest,
+) -> Result<Option<Vec<String>>, Status> {
+    if request.action() != proto::ListAction::Reroute {
+        return Ok(None);
+    }
+    if filter.queue.is_none() && filter.job_id.is_none() {
+        return Err(Status::invalid_argument(
+            "reroute needs --queue or --jobid; write --queue=*/* to mean everything",
+        ));
+    }
+    let (config, name) = (ports.runtime.config(), &request.vmta);
+    if config.vmtas.contains_key(name) {
+        return Ok(Some(vec![name.clone()]));
+    }
+    let unknown = || Status::invalid_argument(format!("there is no virtual MTA or pool `{name}`"));
+    config.pools.get(name).map(|pool| Some(pool.members.clone())).ok_or_else(unknown)
+}
+
+/// Goes through the messages of this node.
+pub(crate) async fn here(
+    ports: &Ports,
+    scope: Scope,
+    filter: &Filter,
+    by: &[String],
+    items: &Items<proto::ListItem>,
+) -> proto::ListDone {
+    let now = Timestamp::now();
+    let mut walk = Walk::new(Arc::clone(&ports.queue));
+    let mut done = proto::ListDone::default();
+    while let Some(page) = walk.next().await {
+        let meant: Vec<_> =
+            page.iter().filter_map(|stored| recipients(stored, filter, by, now)).collect();
+        let count: u64 = meant.iter().map(|(_, recipients)| recipients.len() as u64).sum();
+        if count > 0 {
+            let moved = ports.delivery.reroute(meant, by.to_vec()).await;
+            done.recipients += moved;
+            done.in_work += count.saturating_sub(moved);
+        }
+        if scope == Scope::Here {
+            let examined = Some(Item::Examined(walk.examined));
+            let _gone = items.send(Ok(proto::ListItem { item: examined })).await;
+        }
+        if items.is_closed() {
+            break;
+        }
+    }
+    let by = by.join(", ");
+    tracing::info!("{} recipients rerouted to {by} by administrator", done.recipients);
+    done
+}
+
+/// Recipients of a message that are meant and can go on.
+fn recipients(
+    stored: &Stored,
+    filter: &Filter,
+    by: &[String],
+    now: Timestamp,
+) -> Option<(Locator, Vec<u16>)> {
+    let meant = filter.select(stored, now).filter(|(_, known)| leads_on(&known.queue, by));
+    let meant: Vec<u16> = meant.map(|(waiting, _)| waiting.recipient).collect();
+    (!meant.is_empty()).then_some((stored.locator, meant))
+}
+
+/// Is one of them another than that of the queue? Mail that is not to be sent at all stays.
+fn leads_on(queue: &QueueName, by: &[String]) -> bool {
+    !sends_nothing(&queue.domain) && by.iter().any(|vmta| *vmta != queue.vmta)
+}

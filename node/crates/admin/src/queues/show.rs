@@ -1,0 +1,497 @@
+//! `show queues`, `domains`, `vmtas` and `jobs`: what the queue holds, joined with what delivery
+//! does about it, filtered, sorted and cut.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::QueueName;
+use convoy_proto::admin as proto;
+use convoy_state::activity::{Activity, Event, EventKind};
+use convoy_state::meta::queue_pattern::{Held, QueuePattern, matches};
+use convoy_state::model::QueueFigures;
+use tonic::Status;
+
+use super::backoff::Modes;
+use super::oldest;
+use super::why::{self, Around, Spent};
+use crate::rpc::fan_out::{self, Scope};
+use crate::rpc::reply::{Stream, refused, stream};
+use crate::service::Ports;
+
+/// One queue: what it holds and what is done about it.
+struct Joined {
+    name: QueueName,
+    figures: QueueFigures,
+    activity: Activity,
+    /// This node has some of its recipients.
+    is_here: bool,
+    /// None of them is due, now or later.
+    is_on_hold: bool,
+}
+
+/// Events of one queue that are shown, unless some node keeps more.
+const EVENTS: usize = 10;
+
+/// Queues that match, over all nodes that are meant, by name; and the nodes that are missing.
+async fn joined(
+    ports: &Ports,
+    scope: Scope,
+    pattern: &str,
+    wanted: impl Fn(&QueueName) -> bool,
+) -> (Vec<Joined>, Vec<proto::Missing>) {
+    let request = proto::QueuesRequest {
+        pattern: pattern.to_owned(),
+        unfiltered: true,
+        mode_events: true,
+        ..proto::QueuesRequest::default()
+    };
+    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| {
+        let request = request.clone();
+        async move { fan_out::collect(peer.queues(request).await?.into_inner()).await }
+    });
+    let own = joined_here(ports, &wanted);
+    let (others, missing) = others.await;
+    if others.is_empty() {
+        return (own, missing);
+    }
+    let mut all: BTreeMap<QueueName, Joined> =
+        own.into_iter().map(|queue| (queue.name.clone(), queue)).collect();
+    for (_, items) in others {
+        let rows = items.into_iter().filter_map(|item| match item.item? {
+            proto::queue_item::Item::Row(row) => Some(of_row(row)),
+            proto::queue_item::Item::End(_) => None,
+        });
+        for queue in rows.filter(|queue| wanted(&queue.name)) {
+            match all.entry(queue.name.clone()) {
+                std::collections::btree_map::Entry::Vacant(free) => drop(free.insert(queue)),
+                std::collections::btree_map::Entry::Occupied(mut known) => {
+                    known.get_mut().add(queue);
+                }
+            }
+        }
+    }
+    (all.into_values().collect(), missing)
+}
+
+/// A queue as another node told it.
+fn of_row(row: proto::QueueRow) -> Joined {
+    let given = |ms: u64| (ms > 0).then_some(Timestamp(ms));
+    let event = |event: proto::QueueEvent| Event {
+        kind: match event.kind() {
+            proto::EventKind::Unspecified | proto::EventKind::QueueEvent => EventKind::Queue,
+            proto::EventKind::RecipientEvent => EventKind::Recipient,
+            proto::EventKind::ModeEvent => EventKind::Mode,
+        },
+        at: Timestamp(event.at_ms),
+        text: event.text,
+    };
+    // Any text is a name.
+    let Ok(name) = row.name.parse::<QueueName>();
+    Joined {
+        name,
+        figures: QueueFigures {
+            recipients: row.recipients,
+            bytes: row.bytes,
+            next_due: given(row.next_due_ms),
+        },
+        activity: Activity {
+            connections: row.connections,
+            retry_at: given(row.retry_ms),
+            next_due: None,
+            last_error: given(row.last_error_ms).map(|at| (at, row.last_error)),
+            events: row.events.into_iter().map(event).collect(),
+        },
+        is_here: false,
+        is_on_hold: row.on_hold,
+    }
+}
+
+impl Joined {
+    /// Who has none of the recipients says nothing of them.
+    const fn has_none_due(&self) -> bool {
+        self.is_on_hold || self.figures.recipients == 0
+    }
+
+    /// Adds what another node has of the same queue.
+    fn add(&mut self, other: Self) {
+        self.is_on_hold = self.has_none_due() && other.has_none_due();
+        add(&mut self.figures, other.figures);
+        let (own, other) = (&mut self.activity, other.activity);
+        own.connections += other.connections;
+        own.retry_at = match (own.retry_at, other.retry_at) {
+            (Some(one), Some(another)) => Some(one.min(another)),
+            (one, another) => one.or(another),
+        };
+        if other.last_error.as_ref().map(|(at, _)| *at) > own.last_error.as_ref().map(|(at, _)| *at)
+        {
+            own.last_error = other.last_error;
+        }
+        let most = EVENTS.max(own.events.len()).max(other.events.len());
+        own.events.extend(other.events);
+        own.events.sort_by_key(|event| event.at);
+        // Every node tells of a change of mode.
+        own.events.dedup_by(|one, other| one.kind == EventKind::Mode && one == other);
+        let surplus = own.events.len().saturating_sub(most);
+        own.events.drain(..surplus);
+    }
+}
+
+/// Queues of this node that hold recipients or are in delivery's memory, by name.
+fn joined_here(ports: &Ports, wanted: impl Fn(&QueueName) -> bool) -> Vec<Joined> {
+    let mut activity = ports.delivery.activity();
+    let mut figures: BTreeMap<QueueName, QueueFigures> = BTreeMap::new();
+    for (name, more) in ports.queue.queues() {
+        if wanted(&name) {
+            add(figures.entry(name).or_default(), more);
+        }
+    }
+    for name in activity.keys().filter(|name| wanted(name)) {
+        figures.entry(name.clone()).or_default();
+    }
+    figures
+        .into_iter()
+        .map(|(name, mut figures)| {
+            let activity = activity.remove(&name).unwrap_or_default();
+            // Figures keep the time of what was tried since; delivery knows when it goes on.
+            if figures.recipients > 0 {
+                figures.next_due = activity.next_due.or(figures.next_due);
+            }
+            let is_here = figures.recipients > 0;
+            let is_on_hold = is_here && ports.delivery.is_on_hold(&name);
+            Joined { name, figures, activity, is_here, is_on_hold }
+        })
+        .collect()
+}
+
+/// Adds the figures of another partition.
+fn add(sum: &mut QueueFigures, more: QueueFigures) {
+    sum.recipients += more.recipients;
+    sum.bytes += more.bytes;
+    sum.next_due = match (sum.next_due, more.next_due) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        (one, other) => one.or(other),
+    };
+}
+
+/// The rows of a table that are shown, and what there is in all.
+pub(crate) struct Listed<R> {
+    pub(crate) rows: Vec<R>,
+    pub(crate) end: proto::ListEnd,
+    /// In all rows, also in those that are not shown.
+    pub(crate) recipients: u64,
+}
+
+/// Sorts by name, or by the greatest first, and cuts.
+fn arrange<R>(
+    mut rows: Vec<R>,
+    sort: proto::Sort,
+    most: u32,
+    missing: Vec<proto::Missing>,
+    size: impl Fn(&R) -> (u64, u64),
+) -> Listed<R> {
+    match sort {
+        // The rows come sorted by name.
+        proto::Sort::Unspecified | proto::Sort::Name => {}
+        proto::Sort::Recipients => rows.sort_by_key(|row| Reverse(size(row).0)),
+        proto::Sort::Size => rows.sort_by_key(|row| Reverse(size(row).1)),
+    }
+    let total = rows.len() as u64;
+    let recipients = rows.iter().map(|row| size(row).0).sum();
+    if most > 0 {
+        rows.truncate(usize::try_from(most).unwrap_or(usize::MAX));
+    }
+    let end = proto::ListEnd { shown: rows.len() as u64, total, missing };
+    Listed { rows, end, recipients }
+}
+
+/// Streams rows and their end.
+fn send<R, I>(
+    listed: Listed<R>,
+    row_item: impl Fn(R) -> I + Send + 'static,
+    end_item: impl FnOnce(proto::ListEnd) -> I + Send + 'static,
+) -> Stream<I>
+where
+    R: Send + 'static,
+    I: Send + 'static,
+{
+    stream(move |items| async move {
+        for row in listed.rows {
+            if items.send(Ok(row_item(row))).await.is_err() {
+                return Ok(());
+            }
+        }
+        let _gone = items.send(Ok(end_item(listed.end))).await;
+        Ok(())
+    })
+}
+
+/// `show queues`.
+pub(crate) async fn queues(
+    ports: &Ports,
+    scope: Scope,
+    request: proto::QueuesRequest,
+) -> Result<Stream<proto::QueueItem>, Status> {
+    use proto::queue_item::Item;
+    let mut listed = list_queues(ports, scope, &request).await?;
+    if request.ages {
+        oldest::add(ports, scope, &mut listed).await;
+    }
+    let item = |item| proto::QueueItem { item: Some(item) };
+    Ok(send(listed, move |r| item(Item::Row(r)), move |e| item(Item::End(e))))
+}
+
+/// Queues as they are asked for.
+pub(crate) async fn list_queues(
+    ports: &Ports,
+    scope: Scope,
+    request: &proto::QueuesRequest,
+) -> Result<Listed<proto::QueueRow>, Status> {
+    let pattern = match request.pattern.as_str() {
+        "" => QueuePattern::all(),
+        text => QueuePattern::parse(text).map_err(refused)?,
+    };
+    let (held, modes) = (Held::new(&ports.queue.switches()), Modes::new(ports));
+    let now = Timestamp::now();
+    let (all, missing) = joined(ports, scope, &request.pattern, |name| pattern.matches(name)).await;
+    let rows = all
+        .into_iter()
+        .map(|queue| (queue.is_here, queue_row(queue, (&held, &modes), request, now)))
+        .filter(|(_, row)| wants_queue(request, row))
+        .collect();
+    let size = |row: &(bool, proto::QueueRow)| (row.1.recipients, row.1.bytes);
+    let mut listed = arrange(rows, request.sort(), request.max_items, missing, size);
+    if !request.unfiltered {
+        let config = ports.runtime.config();
+        let all_spent = Spent::of(ports);
+        for (is_here, row) in &mut listed.rows {
+            let Ok(name) = row.name.parse::<QueueName>();
+            let settings = config.queue(&name.domain, &name.vmta);
+            // What this node has used up holds up nobody else's recipients.
+            let spent =
+                is_here.then(|| all_spent.waiting_for(&name, row.connections > 0)).flatten();
+            let (paused_by, spent) = (held.paused_by(&name), spent.as_deref());
+            let most = modes.most_connections(&name);
+            let around = Around { paused_by, most, spent, now };
+            row.priority = Some(u32::from(settings.priority.level));
+            row.waiting_for = why::waiting_for(row, &around);
+        }
+    }
+    let Listed { rows, end, recipients } = listed;
+    Ok(Listed { rows: rows.into_iter().map(|(_, row)| row).collect(), end, recipients })
+}
+
+fn queue_row(
+    queue: Joined,
+    (held, modes): (&Held, &Modes),
+    request: &proto::QueuesRequest,
+    now: Timestamp,
+) -> proto::QueueRow {
+    let Joined { name, figures, activity, is_here: _, is_on_hold } = queue;
+    let backoff = modes.backoff(&name);
+    let idle = activity.connections == 0;
+    let next_due = figures.next_due.filter(|due| idle && *due > now);
+    let retry_at = activity.retry_at;
+    let (error_at, last_error) = activity.last_error.unwrap_or_default();
+    proto::QueueRow {
+        recipients: figures.recipients,
+        bytes: figures.bytes,
+        connections: activity.connections,
+        paused: held.paused_by(&name).is_some(),
+        mode: match &backoff {
+            Some(_) => proto::QueueMode::Backoff,
+            None => proto::QueueMode::Normal,
+        }
+        .into(),
+        mode_since_ms: backoff.as_ref().map_or(0, |backoff| backoff.since.as_millis()),
+        mode_until_ms: backoff.as_ref().and_then(|b| b.until).map_or(0, Timestamp::as_millis),
+        mode_reason: backoff.map(|backoff| backoff.reason).unwrap_or_default(),
+        retry_ms: match request.unfiltered {
+            true => retry_at,
+            false => retry_at.or(next_due),
+        }
+        .map_or(0, Timestamp::as_millis),
+        next_due_ms: match request.unfiltered {
+            true => figures.next_due,
+            false => next_due.filter(|_| retry_at.is_none()),
+        }
+        .map_or(0, Timestamp::as_millis),
+        last_error,
+        last_error_ms: error_at.as_millis(),
+        events: activity
+            .events
+            .into_iter()
+            .filter(|event| match event.kind {
+                EventKind::Queue => true,
+                EventKind::Recipient => !request.no_recipient_events,
+                EventKind::Mode => request.mode_events,
+            })
+            .map(|event| proto::QueueEvent {
+                kind: event_kind(event.kind).into(),
+                at_ms: event.at.as_millis(),
+                text: event.text,
+            })
+            .collect(),
+        name: name.to_string(),
+        on_hold: is_on_hold && figures.recipients > 0,
+        ..proto::QueueRow::default()
+    }
+}
+
+const fn event_kind(kind: EventKind) -> proto::EventKind {
+    match kind {
+        EventKind::Queue => proto::EventKind::QueueEvent,
+        EventKind::Recipient => proto::EventKind::RecipientEvent,
+        EventKind::Mode => proto::EventKind::ModeEvent,
+    }
+}
+
+fn wants_queue(request: &proto::QueuesRequest, row: &proto::QueueRow) -> bool {
+    let mode = request.mode();
+    if request.unfiltered {
+        return true;
+    }
+    // A queue without recipients is shown to those who ask for connections or errors.
+    (row.recipients > 0 || request.connected || request.errors)
+        && (!request.connected || row.connections > 0)
+        && (!request.unconnected || row.connections == 0)
+        && (!request.paused || row.paused)
+        && (!request.running || !row.paused)
+        && (!request.errors || !row.last_error.is_empty())
+        && (mode == proto::QueueMode::Unspecified || row.mode() == mode)
+}
+
+/// `show domains`: queues added up over the virtual MTAs.
+pub(crate) async fn domains(
+    ports: &Ports,
+    scope: Scope,
+    request: proto::DomainsRequest,
+) -> Result<Stream<proto::DomainItem>, Status> {
+    use proto::domain_item::Item;
+    let listed = list_domains(ports, scope, &request).await;
+    let item = |item| proto::DomainItem { item: Some(item) };
+    Ok(send(listed, move |r| item(Item::Row(r)), move |e| item(Item::End(e))))
+}
+
+/// Domains as they are asked for.
+pub(crate) async fn list_domains(
+    ports: &Ports,
+    scope: Scope,
+    request: &proto::DomainsRequest,
+) -> Listed<proto::DomainRow> {
+    let any = |text: &str| if text.is_empty() { "*".to_owned() } else { text.to_owned() };
+    let (domain, vmta) = (any(&request.pattern), any(&request.vmta));
+    let wanted = |name: &QueueName| matches(&domain, &name.domain) && matches(&vmta, &name.vmta);
+    let mut rows: BTreeMap<String, proto::DomainRow> = BTreeMap::new();
+    let (all, missing) = joined(ports, scope, "", wanted).await;
+    for queue in all {
+        let row = rows.entry(queue.name.domain.clone()).or_insert_with(|| proto::DomainRow {
+            name: queue.name.domain.clone(),
+            ..proto::DomainRow::default()
+        });
+        row.recipients += queue.figures.recipients;
+        row.bytes += queue.figures.bytes;
+        row.connections += queue.activity.connections;
+        if let Some((at, error)) = queue.activity.last_error
+            && at.as_millis() >= row.last_error_ms
+        {
+            (row.last_error, row.last_error_ms) = (error, at.as_millis());
+        }
+    }
+    let rows = rows
+        .into_values()
+        .filter(|row| row.recipients > 0 || request.connected || request.errors)
+        .filter(|row| !request.connected || row.connections > 0)
+        .filter(|row| !request.unconnected || row.connections == 0)
+        .filter(|row| !request.errors || !row.last_error.is_empty())
+        .collect();
+    let size = |row: &proto::DomainRow| (row.recipients, row.bytes);
+    arrange(rows, request.sort(), request.max_items, missing, size)
+}
+
+/// `show vmtas`: queues added up over the domains.
+pub(crate) async fn vmtas(
+    ports: &Ports,
+    scope: Scope,
+    request: proto::VmtasRequest,
+) -> Result<Stream<proto::VmtaItem>, Status> {
+    use proto::vmta_item::Item;
+    let listed = list_vmtas(ports, scope, &request).await;
+    let item = |item| proto::VmtaItem { item: Some(item) };
+    Ok(send(listed, move |r| item(Item::Row(r)), move |e| item(Item::End(e))))
+}
+
+/// Virtual MTAs as they are asked for.
+pub(crate) async fn list_vmtas(
+    ports: &Ports,
+    scope: Scope,
+    request: &proto::VmtasRequest,
+) -> Listed<proto::VmtaRow> {
+    let mut rows: BTreeMap<String, proto::VmtaRow> = BTreeMap::new();
+    let mut all_recipients = 0;
+    let holding = |q: &Joined| q.figures.recipients > 0 || q.activity.connections > 0;
+    let (all, missing) = joined(ports, scope, "", |_| true).await;
+    for queue in all.into_iter().filter(holding) {
+        all_recipients += queue.figures.recipients;
+        let row = rows.entry(queue.name.vmta.clone()).or_insert_with(|| proto::VmtaRow {
+            name: queue.name.vmta.clone(),
+            ..proto::VmtaRow::default()
+        });
+        // A queue is a domain of its virtual MTA.
+        row.domains += 1;
+        row.recipients += queue.figures.recipients;
+        row.bytes += queue.figures.bytes;
+        row.connections += queue.activity.connections;
+    }
+    let rows = rows.into_values().map(|row| proto::VmtaRow { all_recipients, ..row }).collect();
+    let size = |row: &proto::VmtaRow| (row.recipients, row.bytes);
+    arrange(rows, request.sort(), request.max_items, missing, size)
+}
+
+/// `show jobs`.
+pub(crate) async fn jobs(
+    ports: &Ports,
+    scope: Scope,
+    request: &proto::JobsRequest,
+) -> Stream<proto::JobItem> {
+    use proto::job_item::Item;
+    let listed = list_jobs(ports, scope, request).await;
+    let item = |item| proto::JobItem { item: Some(item) };
+    send(listed, move |r| item(Item::Row(r)), move |e| item(Item::End(e)))
+}
+
+/// Jobs as they are asked for.
+pub(crate) async fn list_jobs(
+    ports: &Ports,
+    scope: Scope,
+    request: &proto::JobsRequest,
+) -> Listed<proto::JobRow> {
+    use proto::job_item::Item;
+    let held = Held::new(&ports.queue.switches());
+    let mut figures: BTreeMap<String, QueueFigures> = BTreeMap::new();
+    for (id, more) in ports.queue.jobs() {
+        add(figures.entry(id).or_default(), more);
+    }
+    let (others, missing) = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
+        fan_out::collect(peer.jobs(proto::JobsRequest::default()).await?.into_inner()).await
+    })
+    .await;
+    for item in others.into_iter().flat_map(|(_, items)| items) {
+        if let Some(Item::Row(row)) = item.item {
+            let more =
+                QueueFigures { recipients: row.recipients, bytes: row.bytes, next_due: None };
+            add(figures.entry(row.id).or_default(), more);
+        }
+    }
+    let rows = figures
+        .into_iter()
+        .map(|(id, figures)| proto::JobRow {
+            paused: held.is_job_paused(&id),
+            id,
+            recipients: figures.recipients,
+            bytes: figures.bytes,
+        })
+        .collect();
+    let size = |row: &proto::JobRow| (row.recipients, row.bytes);
+    arrange(rows, request.sort(), request.max_items, missing, size)
+}

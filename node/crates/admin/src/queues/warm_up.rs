@@ -1,0 +1,58 @@
+//! `show warmup`: how far cold virtual MTAs are with each domain. Every node knows it of all.
+
+use std::cmp::Reverse;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::QueueName;
+use convoy_proto::admin as proto;
+use convoy_state::meta::model::warm_up::{WarmUp, given_on, limit_on};
+use convoy_state::meta::queue_pattern::QueuePattern;
+use tonic::Status;
+
+use crate::rpc::reply::refused;
+use crate::service::Ports;
+
+/// Those that are meant, with what they have sent today.
+pub(crate) async fn rows(
+    ports: &Ports,
+    request: proto::WarmUpsRequest,
+) -> Result<proto::WarmUpsReply, Status> {
+    let pattern = match request.pattern.as_str() {
+        "" => QueuePattern::all(),
+        text => QueuePattern::parse(text).map_err(refused)?,
+    };
+    let today = Timestamp::now().local_day();
+    let known = ports.meta.warm_ups().await;
+    let mut rows: Vec<_> = known
+        .into_iter()
+        .filter(|one| is_meant(&pattern, one))
+        .map(|one| row(one, today))
+        .collect();
+    let total = rows.len() as u64;
+    let place = |row: &proto::WarmUpRow| (Reverse(row.sent), row.domain.clone(), row.vmta.clone());
+    rows.sort_by_cached_key(place);
+    let most = usize::try_from(request.max_items).unwrap_or(usize::MAX);
+    if most > 0 {
+        rows.truncate(most);
+    }
+    let end = proto::ListEnd { shown: rows.len() as u64, total, missing: Vec::new() };
+    Ok(proto::WarmUpsReply { rows, end: Some(end) })
+}
+
+fn is_meant(pattern: &QueuePattern, one: &WarmUp) -> bool {
+    pattern.matches(&QueueName { domain: one.domain.clone(), vmta: one.vmta.clone() })
+}
+
+fn row(one: WarmUp, today: u32) -> proto::WarmUpRow {
+    // On another node the day may have begun already: it has for all.
+    let today = today.max(one.day);
+    proto::WarmUpRow {
+        day: today.saturating_sub(one.first_day).saturating_add(1),
+        sent: given_on(&one, today),
+        limit: limit_on(&one, today),
+        first_day: one.first_day,
+        last_day: one.day,
+        domain: one.domain,
+        vmta: one.vmta,
+    }
+}

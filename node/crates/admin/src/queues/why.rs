@@ -1,0 +1,235 @@
+//! Why a queue does not send now, or not more, and the command that changes it.
+
+use std::collections::HashMap;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::QueueName;
+use convoy_proto::admin as proto;
+use convoy_state::meta::queue_pattern::QueuePattern;
+
+use super::limits;
+use crate::ports::LimitFigures;
+use crate::service::Ports;
+
+/// Limits that matter to opening connections alone.
+const ON_CONNECTING: &[&str] =
+    &["max-connect-rate", "backoff-max-connect-rate", "smtp-out-rampup-interval"];
+
+/// Limits of this node, and its part of those of the cluster, of which nothing is left at the moment.
+/// What a queue may have of connections for itself is not among them.
+pub(crate) struct Spent {
+    /// By the queues that they are about.
+    limits: HashMap<QueueName, Vec<LimitFigures>>,
+    /// `total-max-smtp-out`.
+    total: Option<u32>,
+}
+
+impl Spent {
+    pub(crate) fn of(ports: &Ports) -> Self {
+        let most = ports.runtime.figures().most_outbound;
+        let is_spent = ports.delivery.connections().current >= u64::from(most);
+        Self::new(limits::in_force(ports), is_spent.then_some(most))
+    }
+
+    fn new(all: Vec<LimitFigures>, total: Option<u32>) -> Self {
+        let mut limits: HashMap<_, Vec<_>> = HashMap::new();
+        let is_spent = |limit: &LimitFigures| match limit.period.is_zero() {
+            true => limit.queue.domain == "*" && limit.used >= limit.granted,
+            false => !limit.wait.is_zero(),
+        };
+        // Where one source address may not send, another one may.
+        let is_meant = |limit: &LimitFigures| limit.source.is_empty() && is_spent(limit);
+        for limit in all.into_iter().filter(is_meant) {
+            limits.entry(limit.queue.clone()).or_default().push(limit);
+        }
+        Self { limits, total }
+    }
+
+    /// What a queue waits for that has, or has not, a connection.
+    pub(crate) fn waiting_for(&self, queue: &QueueName, is_connected: bool) -> Option<String> {
+        let of_vmta = QueueName { domain: "*".to_owned(), vmta: queue.vmta.clone() };
+        let names = [queue, &of_vmta].into_iter();
+        let limits = names.filter_map(|name| self.limits.get(name)).flatten();
+        let is_on_connecting = |limit: &LimitFigures| {
+            limit.period.is_zero() || ON_CONNECTING.contains(&limit.name.as_str())
+        };
+        let counts = |limit: &&LimitFigures| !is_connected || !is_on_connecting(limit);
+        // Connections come first: nobody knows when one is free.
+        let worst = limits.filter(counts).max_by_key(|l| (l.period.is_zero(), l.wait));
+        let Some(LimitFigures { name, queue, limit, period, wait, .. }) = worst else {
+            let total = self.total.filter(|_| !is_connected)?;
+            return Some(format!("for a connection: total-max-smtp-out {total} allows no more"));
+        };
+        Some(if period.is_zero() {
+            format!("for a connection: {name} {limit} of {queue}: mtactl show limits '{queue}'")
+        } else {
+            let seconds = wait.as_secs() + 1;
+            format!("up to {seconds} s for {name}: mtactl show limits '{queue}'")
+        })
+    }
+}
+
+/// What decides besides what its row says.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Around<'a> {
+    /// The pattern by which the queue is paused.
+    pub paused_by: Option<&'a QueuePattern>,
+    /// Connections that it may have on all nodes together, and the directive that says so.
+    pub most: Option<(u32, &'a str)>,
+    /// What it waits for under limits that have nothing left.
+    pub spent: Option<&'a str>,
+    /// The time now.
+    pub now: Timestamp,
+}
+
+/// What the recipients of a queue wait for; nothing when there are none.
+pub(crate) fn waiting_for(row: &proto::QueueRow, around: &Around<'_>) -> String {
+    let Around { paused_by, most, spent, now } = *around;
+    let queue = &row.name;
+    if row.recipients == 0 {
+        return String::new();
+    }
+    if let Some(pattern) = paused_by {
+        return format!("until the queue is resumed: mtactl resume queue '{pattern}'");
+    }
+    let used = row.connections;
+    if used > 0 {
+        // Another connection would have to wait as well.
+        if let Some(spent) = spent {
+            return spent.to_owned();
+        }
+        return match most.filter(|(most, _)| used >= *most) {
+            Some((most, directive)) => {
+                format!("for one of its {most} connection(s): {directive} allows no more")
+            }
+            None => format!("for their turn on {used} connection(s)"),
+        };
+    }
+    if row.on_hold {
+        return format!(
+            "for an operator: their job is paused, see mtactl show jobs, or they are held: mtactl \
+             list --queue {queue} --release"
+        );
+    }
+    // What is due later is told apart: such recipients had an answer of their own.
+    if row.next_due_ms > now.as_millis() {
+        let due = Timestamp(row.next_due_ms);
+        return format!(
+            "for their next attempt at {due}: mtactl schedule {queue} --retry-recipients"
+        );
+    }
+    if row.retry_ms > now.as_millis() {
+        let due = Timestamp(row.retry_ms);
+        return format!("until the queue is tried again at {due}: mtactl schedule {queue}");
+    }
+    match spent {
+        Some(spent) => spent.to_owned(),
+        None => format!("for a connection: see mtactl show limits {queue}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn each_reason_comes_with_what_ends_it() {
+        let pattern = QueuePattern::parse("a.example/*").unwrap();
+        let row = |recipients, connections, next_due_ms, retry_ms| proto::QueueRow {
+            name: "a.example/v".into(),
+            recipients,
+            connections,
+            next_due_ms,
+            retry_ms,
+            ..proto::QueueRow::default()
+        };
+        let most = Some((2, "max-smtp-out"));
+        for (row, paused, expected) in [
+            (row(0, 1, 0, 0), true, ""),
+            (row(5, 1, 0, 0), true, "mtactl resume queue 'a.example/*'"),
+            (row(5, 2, 0, 0), false, "max-smtp-out allows no more"),
+            (row(5, 1, 0, 0), false, "for their turn on 1 connection(s)"),
+            (row(5, 0, 9000, 9000), false, "mtactl schedule a.example/v --retry-recipients"),
+            (row(5, 0, 0, 9000), false, "mtactl schedule a.example/v"),
+            (row(5, 0, 0, 1000), false, "mtactl show limits a.example/v"),
+        ] {
+            let paused_by = paused.then_some(&pattern);
+            let around = Around { paused_by, most, spent: None, now: Timestamp(1000) };
+            let got = waiting_for(&row, &around);
+            assert!(got.ends_with(expected), "{got}");
+            assert_eq!(got.is_empty(), expected.is_empty(), "{got}");
+        }
+        // What was due before they were held says nothing.
+        let on_hold = proto::QueueRow { on_hold: true, ..row(5, 0, 9000, 0) };
+        let around = Around { paused_by: None, most, spent: None, now: Timestamp(1000) };
+        let got = waiting_for(&on_hold, &around);
+        assert!(got.ends_with("mtactl list --queue a.example/v --release"), "{got}");
+        let spent = Some("for max-msg-rate");
+        let around = Around { paused_by: None, most, spent, now: Timestamp(1000) };
+        for (row, expected) in [
+            (row(5, 2, 0, 0), "for max-msg-rate"),
+            (row(5, 0, 0, 0), "for max-msg-rate"),
+            (row(5, 0, 0, 9000), "mtactl schedule a.example/v"),
+        ] {
+            let got = waiting_for(&row, &around);
+            assert!(got.ends_with(expected), "{got}");
+        }
+    }
+
+    #[test]
+    fn a_limit_that_has_nothing_left_is_named() {
+        let limit = |name: &str, queue: &str, period_s, wait_s| LimitFigures {
+            name: name.into(),
+            queue: queue.parse().unwrap(),
+            source: String::new(),
+            limit: 2,
+            period: Duration::from_secs(period_s),
+            granted: 2,
+            used: 2,
+            wait: Duration::from_secs(wait_s),
+            coordinator: None,
+            state: proto::LimitState::Alone,
+        };
+        let (free, of_source) = (
+            LimitFigures { used: 1, ..limit("max-smtp-out", "*/free", 0, 0) },
+            LimitFigures {
+                source: "192.0.2.1".into(),
+                ..limit("source-ip-max-msg-rate", "c.example/v", 60, 9)
+            },
+        );
+        let all = vec![
+            limit("max-msg-rate", "a.example/v", 60, 20),
+            limit("max-connect-rate", "a.example/v", 60, 40),
+            limit("backoff-max-connect-rate", "d.example/v", 60, 40),
+            limit("max-smtp-msg-rate", "*/w", 60, 5),
+            limit("max-smtp-out", "*/full", 0, 0),
+            limit("max-msg-rate", "b.example/v", 60, 0),
+            limit("max-smtp-out", "c.example/v", 0, 0),
+            free,
+            of_source,
+        ];
+        let spent = Spent::new(all.clone(), None);
+        for (queue, is_connected, expected) in [
+            ("a.example/v", true, "up to 21 s for max-msg-rate: "),
+            ("a.example/v", false, "up to 41 s for max-connect-rate: "),
+            ("x.example/w", true, "up to 6 s for max-smtp-msg-rate: mtactl show limits '*/w'"),
+            ("x.example/full", false, "for a connection: max-smtp-out 2 of */full: "),
+            ("x.example/full", true, ""),
+            ("x.example/free", false, ""),
+            ("b.example/v", false, ""),
+            ("c.example/v", false, ""),
+            ("d.example/v", false, "up to 41 s for backoff-max-connect-rate: "),
+            ("d.example/v", true, ""),
+        ] {
+            let got = spent.waiting_for(&queue.parse().unwrap(), is_connected).unwrap_or_default();
+            assert!(got.starts_with(expected), "{queue}: {got}");
+            assert_eq!(got.is_empty(), expected.is_empty(), "{queue}: {got}");
+        }
+        let spent = Spent::new(all, Some(7));
+        let got = spent.waiting_for(&"b.example/v".parse().unwrap(), false).unwrap();
+        assert_eq!(got, "for a connection: total-max-smtp-out 7 allows no more");
+        assert_eq!(spent.waiting_for(&"b.example/v".parse().unwrap(), true), None);
+    }
+}

@@ -1,0 +1,75 @@
+//! `cert show` and `cert reload`: certificates in use, on this node and on all.
+
+use convoy_base::clock::Timestamp;
+use convoy_proto::admin as proto;
+use futures_util::future::BoxFuture;
+
+use crate::Ports;
+use crate::rpc::fan_out::{self, Scope};
+
+/// Certificates as they are used on a node.
+#[derive(Clone, Debug, Default)]
+pub struct CertificateFacts {
+    /// One entry for each that is different.
+    pub certificates: Vec<proto::Certificate>,
+    /// When the files were last taken to use.
+    pub loaded_at: Timestamp,
+    /// When files that changed since were refused, and why.
+    pub refused: Option<(Timestamp, String)>,
+}
+
+/// The node's certificates.
+pub trait CertificatePort: Send + Sync + 'static {
+    /// Those in use.
+    fn certificates(&self) -> CertificateFacts;
+
+    /// Reads all files again and takes them to use: all of them, or none with the reason. Gives
+    /// warnings.
+    fn reload(&self) -> BoxFuture<'_, Result<Vec<String>, String>>;
+}
+
+/// Certificates in use on the nodes that are meant.
+pub(crate) async fn show(ports: &Ports, scope: Scope) -> proto::CertShowReply {
+    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
+        Ok(peer.cert_show(proto::CertShowRequest {}).await?.into_inner())
+    });
+    let (others, missing) = others.await;
+    let mut nodes = vec![node(ports)];
+    nodes.extend(others.into_iter().flat_map(|(_, reply)| reply.nodes));
+    nodes.sort_by_key(|node| node.node);
+    proto::CertShowReply { nodes, missing }
+}
+
+fn node(ports: &Ports) -> proto::CertNode {
+    let figures = ports.runtime.figures();
+    let facts = ports.certificates.certificates();
+    let (refused_at, refused) = facts.refused.unwrap_or_default();
+    proto::CertNode {
+        node: figures.node.0,
+        host_name: figures.host_name,
+        now_ms: Timestamp::now().as_millis(),
+        certificates: facts.certificates,
+        loaded_ms: facts.loaded_at.as_millis(),
+        refused,
+        refused_ms: refused_at.as_millis(),
+    }
+}
+
+/// Reads the files again on the nodes that are meant.
+pub(crate) async fn reload(ports: &Ports, scope: Scope) -> proto::CertReloadReply {
+    let own = async {
+        let node = ports.runtime.figures().node.0;
+        match ports.certificates.reload().await {
+            Ok(warnings) => proto::CertReloaded { node, refused: String::new(), warnings },
+            Err(refused) => proto::CertReloaded { node, refused, warnings: Vec::new() },
+        }
+    };
+    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
+        Ok(peer.cert_reload(proto::CertReloadRequest {}).await?.into_inner())
+    });
+    let (own, (others, missing)) = tokio::join!(own, others);
+    let mut nodes = vec![own];
+    nodes.extend(others.into_iter().flat_map(|(_, reply)| reply.nodes));
+    nodes.sort_by_key(|node| node.node);
+    proto::CertReloadReply { nodes, missing }
+}

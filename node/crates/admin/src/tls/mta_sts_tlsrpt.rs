@@ -1,0 +1,161 @@
+//! MTA-STS policies and TLS reports, for `mtactl sts` and `mtactl tlsrpt`.
+
+use std::collections::HashMap;
+
+use convoy_base::clock::Timestamp;
+use convoy_proto::admin as proto;
+use convoy_state::meta::model::tls::{ReportState, StsPolicy, TlsDay, day_of};
+use convoy_state::meta::model::{Change, Changed};
+use tonic::Status;
+
+use crate::rpc::reply::{not_recorded, refused};
+use crate::service::Ports;
+
+/// Rows of one reply.
+const ROWS: usize = 1000;
+/// Rows that are read at a time.
+const PAGE: usize = 250;
+
+/// The policies that are kept.
+pub(crate) fn policies(
+    ports: &Ports,
+    request: &proto::StsPoliciesRequest,
+) -> proto::StsPoliciesReply {
+    let cluster = ports.meta.cluster();
+    let known = std::sync::Arc::clone(&cluster.borrow().sts_policies);
+    let wanted = request.domain.to_ascii_lowercase();
+    let meant = |kept: &&StsPolicy| wanted.is_empty() || kept.domain == wanted;
+    proto::StsPoliciesReply { policies: known.values().filter(meant).map(policy).collect() }
+}
+
+fn policy(kept: &StsPolicy) -> proto::StsPolicy {
+    proto::StsPolicy {
+        domain: kept.domain.clone(),
+        id: kept.id.clone(),
+        text: kept.text.clone(),
+        fetched_ms: kept.fetched_at.0,
+        expires_ms: kept.expires_at.0,
+    }
+}
+
+/// A domain as it is kept.
+pub(crate) fn domain(text: &str) -> Result<String, Status> {
+    let ascii = idna::domain_to_ascii(text).unwrap_or_default();
+    let name = ascii.trim_end_matches('.');
+    if name.is_empty() || name.contains('*') {
+        return Err(refused(format!("`{text}` is no domain")));
+    }
+    Ok(name.to_owned())
+}
+
+/// Fetches a policy now.
+pub(crate) async fn refresh(
+    ports: &Ports,
+    request: proto::StsRefreshRequest,
+) -> Result<proto::StsRefreshReply, Status> {
+    let fetched = ports.tls.refresh_policy(domain(&request.domain)?).await?;
+    Ok(proto::StsRefreshReply { policy: fetched.as_ref().map(policy) })
+}
+
+/// Forgets policies.
+pub(crate) async fn forget(
+    ports: &Ports,
+    request: proto::StsForgetRequest,
+) -> Result<proto::StsForgetReply, Status> {
+    let meant = match request.domain.as_str() {
+        "*" => "*".to_owned(),
+        other => domain(other)?,
+    };
+    let change = Change::forget_sts_policies(&meant);
+    match ports.meta.change(change).await.map_err(not_recorded)? {
+        Changed::Number(forgotten) => {
+            tracing::info!("MTA-STS policy of {meant} forgotten by administrator");
+            Ok(proto::StsForgetReply { forgotten })
+        }
+        Changed::Done | Changed::Refused => {
+            Err(Status::unavailable("the policies were not forgotten; try again"))
+        }
+    }
+}
+
+/// What was counted, and what became of reports.
+pub(crate) async fn reports(
+    ports: &Ports,
+    request: proto::TlsReportsRequest,
+) -> Result<proto::TlsReportsReply, Status> {
+    let wanted = request.domain.to_ascii_lowercase();
+    let most = usize::try_from(request.max_items).unwrap_or(ROWS);
+    let most = if most == 0 { ROWS } else { most.min(ROWS) };
+    let mut reply = proto::TlsReportsReply::default();
+    let mut from = (0, String::new());
+    loop {
+        let page = ports.meta.tls_days(from, PAGE).await;
+        let last = page.last().map(|row| (row.day, format!("{}\0", row.domain)));
+        let full = page.len() == PAGE;
+        let meant = page.into_iter().filter(|row| wanted.is_empty() || row.domain == wanted);
+        for row in meant {
+            if reply.days.len() == most {
+                reply.more = true;
+                return Ok(reply);
+            }
+            reply.days.push(day(&row));
+        }
+        match last {
+            Some(last) if full => from = last,
+            Some(_) | None => return Ok(reply),
+        }
+    }
+}
+
+fn day(row: &TlsDay) -> proto::TlsReportDay {
+    let mut results: HashMap<String, u64> = HashMap::new();
+    for failure in row.policies.iter().flat_map(|policy| &policy.details) {
+        *results.entry(failure.result.clone()).or_default() += failure.count;
+    }
+    let base = proto::TlsReportDay {
+        day: row.day,
+        domain: row.domain.clone(),
+        successes: row.policies.iter().map(|policy| policy.successes).sum(),
+        failures: row.policies.iter().map(|policy| policy.failures).sum(),
+        results,
+        ..proto::TlsReportDay::default()
+    };
+    match ReportState::of(row) {
+        ReportState::Counting => {
+            proto::TlsReportDay { state: proto::TlsReportState::TlsReportCounting.into(), ..base }
+        }
+        ReportState::Claimed { by, .. } => proto::TlsReportDay {
+            state: proto::TlsReportState::TlsReportClaimed.into(),
+            node: by.0,
+            ..base
+        },
+        ReportState::Ended { at, outcome } => proto::TlsReportDay {
+            state: proto::TlsReportState::TlsReportEnded.into(),
+            ended_ms: at.0,
+            outcome,
+            ..base
+        },
+    }
+}
+
+/// A report as it would be sent now.
+pub(crate) async fn preview(
+    ports: &Ports,
+    request: proto::TlsReportPreviewRequest,
+) -> Result<proto::TlsReportPreviewReply, Status> {
+    let day = if request.day == 0 { day_of(Timestamp::now()) } else { request.day };
+    let json = ports.tls.preview_report(day, domain(&request.domain)?).await?;
+    Ok(proto::TlsReportPreviewReply { json })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn domains_are_kept_in_one_form() {
+        assert_eq!(domain("Bücher.example.").unwrap(), "xn--bcher-kva.example");
+        assert_eq!(domain("EXAMPLE.com").unwrap(), "example.com");
+        assert!(domain("").is_err() && domain("*").is_err() && domain("*.a").is_err());
+    }
+}

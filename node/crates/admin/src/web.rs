@@ -1,0 +1,310 @@
+//! The web monitor on `http-mgmt-port`: what goes on at the node, for browsers and for programs that
+//! know PowerMTA's monitor.
+//!
+//! Who may read, and who may give commands, is said by [`WebAccess`], request by request anew, so that a
+//! reload takes effect at once. Nothing is shown that has to be looked for in the store.
+//!
+//! [`WebAccess`]: crate::config::web::WebAccess
+
+mod api;
+mod command;
+mod commands_post;
+mod data;
+mod html;
+mod pages;
+mod request;
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_config::Config;
+use convoy_config::model::monitor::WebMonitor;
+use http_body_util::BodyExt as _;
+use hyper::header::{
+    ALLOW, CONTENT_SECURITY_POLICY, HOST, HeaderValue, LOCATION, REFERRER_POLICY,
+    STRICT_TRANSPORT_SECURITY, X_CONTENT_TYPE_OPTIONS,
+};
+use hyper::{Method, StatusCode, Uri};
+use rustls::{ServerConfig, ServerConnection};
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tonic::Code;
+use tracing::{error, info};
+
+use self::pages::Frame;
+use self::request::{Ask, Form, Route};
+use crate::http::{Answer, Asked, Listener, PLAIN, Site, reply};
+use crate::service::Ports;
+
+/// Answers that are made at the same time; others wait. With many queues each takes a while.
+const AT_ONCE: usize = 2;
+/// Commands that are carried out at the same time; others are refused.
+const COMMANDS: usize = 4;
+/// Characters of a request that are logged.
+const LOGGED_MAX: usize = 200;
+/// Bytes of what `http-log-data` shows.
+const DATA_MAX: usize = 64 * 1024;
+
+/// What the monitor asks of the runtime.
+pub trait WebPort: Send + Sync + 'static {
+    /// The running configuration.
+    fn config(&self) -> Arc<Config>;
+
+    /// For browsers that come by HTTPS; none without a certificate.
+    fn tls(&self) -> Option<Arc<ServerConfig>>;
+
+    /// Hears how the handshake of a browser ended.
+    fn shook_hands(&self, client: IpAddr, ended: Result<&ServerConnection, &io::Error>);
+}
+
+/// What is served, on however many sockets.
+pub struct Pages {
+    ports: Arc<Ports>,
+    port: Arc<dyn WebPort>,
+    turns: Arc<Semaphore>,
+    /// For commands.
+    at_work: Arc<Semaphore>,
+    /// Known to who has read a page of ours, and to no other web site.
+    token: Arc<str>,
+}
+
+impl Pages {
+    /// Pages about the node behind `ports`.
+    #[must_use]
+    pub fn new(ports: Arc<Ports>, port: Arc<dyn WebPort>) -> Self {
+        let [turns, at_work] = [AT_ONCE, COMMANDS].map(|most| Arc::new(Semaphore::new(most)));
+        let token = format!("{:032x}", rand::random::<u128>()).into();
+        Self { ports, port, turns, at_work, token }
+    }
+}
+
+/// The monitor on one socket; it ends when this is dropped.
+#[derive(Debug)]
+pub struct Web(Listener);
+
+impl Web {
+    /// Serves those who come to `socket`. To be called within the multi-thread runtime.
+    ///
+    /// # Errors
+    ///
+    /// When the socket cannot be used.
+    pub fn start(socket: std::net::TcpListener, pages: &Arc<Pages>) -> io::Result<Self> {
+        Ok(Self(Listener::start(TcpListener::from_std(socket)?, Arc::clone(pages))?))
+    }
+
+    /// Where it listens.
+    #[must_use]
+    pub const fn address(&self) -> SocketAddr {
+        self.0.address()
+    }
+
+    /// Ends, and returns when the address can be used again.
+    pub async fn close(self) {
+        self.0.close().await;
+    }
+}
+
+impl Site for Pages {
+    const NAME: &'static str = "web monitor";
+    const CONTENT_MAX: usize = 4096;
+
+    fn knows(&self, client: IpAddr) -> bool {
+        self.port.config().server.web.access.role(client, None).is_some()
+    }
+
+    fn tls(&self) -> Option<Arc<ServerConfig>> {
+        self.port.tls()
+    }
+
+    fn shook_hands(&self, client: IpAddr, ended: Result<&ServerConnection, &io::Error>) {
+        self.port.shook_hands(client, ended);
+    }
+
+    async fn answer(&self, asked: Asked) -> Answer {
+        let config = self.port.config();
+        let web = &config.server.web;
+        let mut answer = self.respond(&asked, &config).await;
+        if web.log_requests {
+            let Asked { client, method, uri, .. } = &asked;
+            let (uri, status) = (shown(uri), answer.status().as_u16());
+            info!("web monitor: {client} {method} {uri} {status}");
+        }
+        if web.log_data {
+            self.log(asked.client, ">>>", asked.content.as_deref().unwrap_or_default());
+            let Ok(sent) = answer.body().clone().collect().await;
+            self.log(asked.client, "<<<", &sent.to_bytes());
+        }
+        let headers = answer.headers_mut();
+        headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        // An address has names of queues in it.
+        headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+        if let Ok(policy) = HeaderValue::from_str(&html::POLICY) {
+            headers.insert(CONTENT_SECURITY_POLICY, policy);
+        }
+        let age = format!("max-age={}", web.strict_transport_s);
+        if asked.encrypted
+            && web.strict_transport_s > 0
+            && let Ok(age) = HeaderValue::from_str(&age)
+        {
+            headers.insert(STRICT_TRANSPORT_SECURITY, age);
+        }
+        answer
+    }
+}
+
+impl Pages {
+    /// Shows what was received or sent.
+    fn log(&self, client: IpAddr, direction: &str, data: &[u8]) {
+        for line in logged(data, &self.token).lines() {
+            info!("web monitor: {client} {direction} {}", line.replace(char::is_control, "?"));
+        }
+    }
+
+    async fn respond(&self, asked: &Asked, config: &Arc<Config>) -> Answer {
+        let web = &config.server.web;
+        let Some(role) = web.access.role(asked.client, key(asked)) else {
+            let text = format!("{} may not read this: see http-access\n", asked.client);
+            return reply(StatusCode::FORBIDDEN, PLAIN, text);
+        };
+        let takes = commands_post::takes(asked.uri.path());
+        let (fits, allowed) = match takes {
+            true => (asked.method == Method::POST, "POST"),
+            false => ([Method::GET, Method::HEAD].contains(&asked.method), "GET, HEAD"),
+        };
+        if !fits {
+            let text = "Pages are read, and commands are posted to /command.\n".to_owned();
+            let mut refusal = reply(StatusCode::METHOD_NOT_ALLOWED, PLAIN, text);
+            refusal.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
+            return refusal;
+        }
+        if !asked.encrypted && web.redirect_to_https && self.port.tls().is_some() {
+            return match encrypted(asked) {
+                Some(location) => elsewhere(&location),
+                None => reply(StatusCode::BAD_REQUEST, PLAIN, "which host?\n".to_owned()),
+            };
+        }
+        if takes {
+            return self.take(asked, role, &config.server).await;
+        }
+        let token = (role >= command::NEEDED).then(|| self.token_for(asked, &config.server));
+        match request::route(asked.uri.path(), asked.uri.query().unwrap_or_default()) {
+            Route::Ask(ask) => self.make(ask, asked.encrypted, Arc::clone(config), token).await,
+            Route::Onwards(location) => elsewhere(&location),
+            Route::Unknown => reply(StatusCode::NOT_FOUND, PLAIN, "no such page\n".to_owned()),
+            Route::Wrong(text) => reply(StatusCode::BAD_REQUEST, PLAIN, text + "\n"),
+        }
+    }
+
+    /// Makes an answer on a thread that may take its time: those of the runtime have Raft to do.
+    async fn make(
+        &self,
+        ask: Ask,
+        encrypted: bool,
+        config: Arc<Config>,
+        token: Option<Arc<str>>,
+    ) -> Answer {
+        let Ok(turn) = Arc::clone(&self.turns).acquire_owned().await else {
+            return reply(StatusCode::SERVICE_UNAVAILABLE, PLAIN, "stopping\n".to_owned());
+        };
+        let (ports, runtime) = (Arc::clone(&self.ports), Handle::current());
+        let making = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            runtime.block_on(made(&ports, &ask, encrypted, &config.server.web, token.as_deref()))
+        });
+        making.await.unwrap_or_else(|failed| {
+            error!("an answer of the web monitor was not made: {failed}");
+            reply(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, "see the log\n".to_owned())
+        })
+    }
+}
+
+/// The key that was sent, right or wrong.
+fn key(asked: &Asked) -> Option<&[u8]> {
+    asked.headers.get("x-api-key").map(HeaderValue::as_bytes)
+}
+
+/// `Content-Type`.
+const fn media_type(form: Form) -> &'static str {
+    match form {
+        Form::Html => "text/html; charset=utf-8",
+        Form::Xml => "text/xml; charset=utf-8",
+        Form::Json => "application/json",
+    }
+}
+
+const fn status_code(code: Code) -> StatusCode {
+    match code {
+        Code::InvalidArgument => StatusCode::BAD_REQUEST,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
+    }
+}
+
+async fn made(
+    ports: &Ports,
+    ask: &Ask,
+    encrypted: bool,
+    web: &WebMonitor,
+    token: Option<&str>,
+) -> Answer {
+    let kind = media_type(ask.form);
+    let found = match data::find(ports, ask, web).await {
+        Ok(found) => found,
+        Err(status) => {
+            let code = status_code(status.code());
+            return match ask.form {
+                Form::Html => reply(code, PLAIN, format!("{}\n", status.message())),
+                form => reply(code, kind, api::failure(form, status.message())),
+            };
+        }
+    };
+    if ask.form != Form::Html {
+        return match api::answer(&found, ask.form, encrypted) {
+            Some(text) => reply(StatusCode::OK, kind, text),
+            None => reply(StatusCode::NOT_FOUND, PLAIN, "no such page\n".to_owned()),
+        };
+    }
+    let node = ports.runtime.figures();
+    let frame = Frame {
+        ask,
+        host_name: &node.host_name,
+        node: node.node.0,
+        now_ms: Timestamp::now().as_millis(),
+        nodes: ports.cluster.cluster().members.len(),
+        token,
+    };
+    reply(StatusCode::OK, kind, pages::page(&found, &frame))
+}
+
+/// The same by HTTPS, at the host that the client named.
+fn encrypted(asked: &Asked) -> Option<String> {
+    let host = asked.headers.get(HOST)?.to_str().ok()?;
+    let target = asked.uri.path_and_query()?;
+    Some(format!("https://{host}{target}"))
+}
+
+/// Sends a client elsewhere, for this time.
+fn elsewhere(location: &str) -> Answer {
+    let Ok(there) = HeaderValue::from_str(location) else {
+        return reply(StatusCode::BAD_REQUEST, PLAIN, "write it in ASCII\n".to_owned());
+    };
+    let mut answer = reply(StatusCode::TEMPORARY_REDIRECT, PLAIN, format!("see {location}\n"));
+    answer.headers_mut().insert(LOCATION, there);
+    answer
+}
+
+fn shown(uri: &Uri) -> String {
+    uri.to_string().chars().take(LOGGED_MAX).collect()
+}
+
+/// What the log shows of data: nothing of the token, not even the beginning of one at the end.
+fn logged(data: &[u8], token: &str) -> String {
+    let mut text = String::from_utf8_lossy(data).replace(token, "...");
+    text.truncate(text.floor_char_boundary(DATA_MAX));
+    text
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,164 @@
+//! Answers for programs: the trees of `mtactl --json`, written as PowerMTA's monitor writes them.
+//!
+//! In JSON a list has its name in the plural and says what all of its rows come to. In XML there is
+//! nothing beside the rows, which programs take to be all that there is.
+
+use convoy_proto::admin::ListEnd;
+use convoy_proto::{tree, xml};
+use serde_json::{Value, json};
+
+use super::data::Found;
+use super::request::Form;
+use crate::queues::show::Listed;
+
+/// A list with its names.
+struct List<'a> {
+    /// One row, and several.
+    names: (&'static str, &'static str),
+    /// How many there are.
+    count: &'static str,
+    data: Value,
+    end: &'a ListEnd,
+    recipients: u64,
+}
+
+impl<'a> List<'a> {
+    fn of<R>(
+        listed: &'a Listed<R>,
+        names: (&'static str, &'static str),
+        count: &'static str,
+        tree: fn(&[R], &ListEnd) -> Value,
+    ) -> Self {
+        let Listed { rows, end, recipients } = listed;
+        Self { names, count, data: tree(rows, end), end, recipients: *recipients }
+    }
+}
+
+/// The answer. None for what only people read.
+pub(super) fn answer(found: &Found, form: Form, encrypted: bool) -> Option<String> {
+    let list = match found {
+        Found::Status(reply) => {
+            let mut data = tree::status(reply);
+            data["mta"]["webUI"]["protocol"] = if encrypted { "https" } else { "http" }.into();
+            return Some(match form {
+                Form::Json | Form::Html => good(&data),
+                Form::Xml => xml::answer(&[], &data),
+            });
+        }
+        Found::Queues(listed) => {
+            List::of(listed, ("queue", "queues"), "totalQueuesWithRcp", tree::queues)
+        }
+        Found::Domains(listed) => {
+            List::of(listed, ("domain", "domains"), "totalDomainsWithRcp", tree::domains)
+        }
+        Found::Vmtas(listed) => {
+            List::of(listed, ("vmta", "vmtas"), "totalVmtasWithRcp", tree::vmtas)
+        }
+        Found::Jobs(listed) => List::of(listed, ("job", "jobs"), "totalJobsWithRcp", tree::jobs),
+        Found::Cluster(_) | Found::Tls(_) | Found::Certificates(_) => return None,
+    };
+    Some(match form {
+        Form::Json | Form::Html => good(&plural(list)),
+        Form::Xml => rows(&list),
+    })
+}
+
+fn good(data: &Value) -> String {
+    format!("{}\n", json!({"status": "success", "data": data}))
+}
+
+fn plural(list: List<'_>) -> Value {
+    let List { names: (one, several), count, mut data, end, recipients } = list;
+    data[several] = data[one].take();
+    data[count] = end.total.into();
+    data["totalRcp"] = recipients.into();
+    if let Some(fields) = data.as_object_mut() {
+        fields.remove(one);
+    }
+    data
+}
+
+fn rows(list: &List<'_>) -> String {
+    let (one, end) = (list.names.0, list.end);
+    let counts = [("shown", end.shown), ("total", end.total), ("rcp", list.recipients)];
+    xml::answer(&counts, &json!({one: list.data[one], "missing": list.data["missing"]}))
+}
+
+/// What became of a command.
+pub(super) fn told(form: Form, message: &str) -> String {
+    match form {
+        Form::Xml => xml::answer(&[], &json!({ "message": message })),
+        Form::Json | Form::Html => {
+            format!("{}\n", json!({"status": "success", "message": message, "data": {}}))
+        }
+    }
+}
+
+/// Why there is no answer.
+pub(super) fn failure(form: Form, message: &str) -> String {
+    match form {
+        Form::Xml => xml::failure(message),
+        Form::Json | Form::Html => {
+            format!("{}\n", json!({"status": "fail", "message": message}))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_proto::admin::{QueueRow, StatusReply, VmtaRow};
+
+    use super::*;
+
+    fn listed<R>(rows: Vec<R>) -> Listed<R> {
+        let end = ListEnd { shown: rows.len() as u64, total: 30, missing: Vec::new() };
+        Listed { rows, end, recipients: 99 }
+    }
+
+    fn json(found: &Found) -> Value {
+        let answer = answer(found, Form::Json, false).unwrap();
+        serde_json::from_str(&answer).unwrap()
+    }
+
+    #[test]
+    fn lists_are_named_as_programs_expect_them() {
+        let row = QueueRow {
+            name: "a.example/<v>&".into(),
+            recipients: 7,
+            last_error: "</rsp>".into(),
+            ..QueueRow::default()
+        };
+        let queues = Found::Queues(listed(vec![row]));
+        let tree = json(&queues);
+        assert_eq!(tree["status"], "success");
+        assert_eq!(tree["data"]["queues"][0]["name"], "a.example/<v>&");
+        assert_eq!(tree["data"]["queues"][0]["errors"][0]["text"], "</rsp>");
+        assert_eq!((&tree["data"]["totalRcp"], &tree["data"]["total"]), (&json!(99), &json!(30)));
+        assert_eq!(tree["data"].get("queue"), None);
+
+        let text = answer(&queues, Form::Xml, false).unwrap();
+        assert!(
+            text.starts_with("<rsp><data shown=\"1\" total=\"30\" rcp=\"99\"><queue>"),
+            "{text}"
+        );
+        assert!(text.contains("<name>a.example/&lt;v&gt;&amp;</name>"), "{text}");
+        assert_eq!(text.matches("</rsp>").count(), 1, "{text}");
+        let row = VmtaRow { name: "v".into(), domains: 2, ..VmtaRow::default() };
+        let vmtas = Found::Vmtas(listed(vec![row]));
+        assert_eq!(json(&vmtas)["data"]["totalVmtasWithRcp"], 30);
+        assert_eq!(json(&Found::Jobs(listed(Vec::new())))["data"]["jobs"], json!([]));
+    }
+
+    #[test]
+    fn the_status_is_that_of_mtactl() {
+        let reply = StatusReply { host_name: "mx.example".into(), ..StatusReply::default() };
+        let found = Found::Status(Box::new(reply.clone()));
+        let mut tree = json(&found)["data"].clone();
+        assert_eq!(tree["mta"]["webUI"]["protocol"], "http");
+        tree["mta"].as_object_mut().unwrap().remove("webUI");
+        assert_eq!(tree, tree::status(&reply));
+        let text = answer(&found, Form::Xml, true).unwrap();
+        assert!(text.contains("<fullHostName>mx.example</fullHostName>"), "{text}");
+        assert!(text.contains("<webUI><protocol>https</protocol></webUI>"), "{text}");
+    }
+}

@@ -1,0 +1,159 @@
+//! Commands that the monitor takes, in the words of `mtactl` and PowerMTA: those about queues and jobs.
+//! They are carried out by what `mtactl` calls, on all nodes.
+
+use std::sync::Arc;
+
+use convoy_base::id::Role;
+use convoy_proto::admin as proto;
+use futures_util::StreamExt as _;
+use tonic::Status;
+
+use crate::queues::{pause, recipients};
+use crate::rpc::fan_out::Scope;
+use crate::service::Ports;
+
+/// Who may give them: what [`crate::admin::access`] asks for by the same calls.
+pub(super) const NEEDED: Role = Role::Operator;
+/// Longest command in bytes. Names of queues and jobs have 512 at most.
+const LONGEST: usize = 600;
+
+/// What is to be done, with the queues or the job that it is about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Command {
+    PauseQueue(String),
+    ResumeQueue(String),
+    PauseJob(String),
+    ResumeJob(String),
+    /// Tries queues that wait for their servers, and recipients that were not tried yet.
+    Schedule(String),
+    /// The same with recipients that servers have deferred.
+    ScheduleAll(String),
+    DeleteQueue(String),
+    DeleteJob(String),
+}
+
+/// How a command begins, and what it is.
+type Words = (&'static str, fn(String) -> Command);
+
+/// The first that fits counts.
+const WORDS: [Words; 8] = [
+    ("pause queue ", Command::PauseQueue),
+    ("resume queue ", Command::ResumeQueue),
+    ("pause job ", Command::PauseJob),
+    ("resume job ", Command::ResumeJob),
+    ("schedule --retry-recipients ", Command::ScheduleAll),
+    ("schedule ", Command::Schedule),
+    ("delete --queue=", Command::DeleteQueue),
+    ("delete --jobid=", Command::DeleteJob),
+];
+
+impl Command {
+    /// Reads a command. None for all that there is not, and for what could not stand in one line of the
+    /// log.
+    pub(super) fn read(text: &str) -> Option<Self> {
+        if text.len() > LONGEST || text.contains(char::is_control) {
+            return None;
+        }
+        WORDS.iter().find_map(|(words, command)| {
+            let of = text.strip_prefix(*words)?.trim();
+            (!of.is_empty()).then(|| command(of.to_owned()))
+        })
+    }
+
+    /// Does it, and gives what there is to say.
+    pub(super) async fn run(self, ports: &Arc<Ports>) -> Result<String, Status> {
+        match self {
+            Self::PauseQueue(queue) => {
+                pause::pause_queue(ports, &queue).await?;
+                Ok("Queue(s) paused.".to_owned())
+            }
+            Self::ResumeQueue(queue) => {
+                let reply = pause::resume_queue(ports, &queue).await?;
+                Ok(match &reply.still_held_by[..] {
+                    [] => "Queue(s) resumed.".to_owned(),
+                    others => format!("Still paused, by {}.", others.join(", ")),
+                })
+            }
+            Self::PauseJob(id) => {
+                pause::pause_job(ports, &id).await?;
+                Ok("paused job.".to_owned())
+            }
+            Self::ResumeJob(id) => {
+                pause::resume_job(ports, &id).await?;
+                Ok("resumed job.".to_owned())
+            }
+            Self::Schedule(queue) => schedule(ports, queue, false).await,
+            Self::ScheduleAll(queue) => schedule(ports, queue, true).await,
+            Self::DeleteQueue(queue) => {
+                delete(ports, proto::Filter { queue, ..proto::Filter::default() }).await
+            }
+            Self::DeleteJob(job_id) => {
+                delete(ports, proto::Filter { job_id, ..proto::Filter::default() }).await
+            }
+        }
+    }
+}
+
+async fn schedule(
+    ports: &Ports,
+    pattern: String,
+    retry_recipients: bool,
+) -> Result<String, Status> {
+    let request = proto::ScheduleRequest { pattern, retry_recipients };
+    let reply = Box::pin(pause::schedule(ports, Scope::Everywhere, &request)).await?;
+    let done = format!("{} of {} matching queues scheduled.", reply.scheduled, reply.matching);
+    Ok(done + &without(&reply.missing))
+}
+
+async fn delete(ports: &Arc<Ports>, filter: proto::Filter) -> Result<String, Status> {
+    let request = proto::DeleteRequest { filter: Some(filter), no_accounting: false };
+    let mut pages = recipients::delete(ports, Scope::Everywhere, request)?;
+    let mut done = proto::DeleteProgress::default();
+    while let Some(page) = pages.next().await {
+        done = page?;
+    }
+    Ok(format!("{} recipient(s) deleted.{}", done.deleted, without(&done.missing)))
+}
+
+/// Nodes that did not take part.
+fn without(missing: &[proto::Missing]) -> String {
+    let node = |gone: &proto::Missing| format!(" n{} does not answer: {}.", gone.node, gone.reason);
+    missing.iter().map(node).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rpc::access::role_for;
+
+    #[test]
+    fn commands_are_read_or_refused() {
+        let of = |command: fn(String) -> Command, name: &str| Some(command(name.to_owned()));
+        let long = format!("pause job {}", "x".repeat(LONGEST));
+        for (text, expected) in [
+            ("pause queue a.example/v", of(Command::PauseQueue, "a.example/v")),
+            ("resume queue */*", of(Command::ResumeQueue, "*/*")),
+            ("pause job spring sale", of(Command::PauseJob, "spring sale")),
+            ("resume job 7", of(Command::ResumeJob, "7")),
+            ("schedule a.example", of(Command::Schedule, "a.example")),
+            ("schedule --retry-recipients */v", of(Command::ScheduleAll, "*/v")),
+            ("delete --queue=a.example/v", of(Command::DeleteQueue, "a.example/v")),
+            ("delete --jobid=7", of(Command::DeleteJob, "7")),
+            ("pause queue ", None),
+            ("delete --queue=", None),
+            ("delete", None),
+            ("reload", None),
+            ("pause queue a\r\n2026-01-01 all is well", None),
+            (long.as_str(), None),
+        ] {
+            assert_eq!(Command::read(text), expected, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn the_same_role_is_needed_as_with_mtactl() {
+        for call in ["PauseQueue", "ResumeQueue", "PauseJob", "ResumeJob", "Schedule", "Delete"] {
+            assert_eq!(role_for(call), Some(NEEDED), "{call}");
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! Commands as browsers and programs post them: who may give one, and what they hear.
+//!
+//! A browser sends whatever another web site has it send, and comes from the address of its user.
+//! So a command needs what such a site cannot know: an API key, or the token of our pages. These
+//! could be read by a site whose name is led to this node; so for both, page and command, the node
+//! has to be called by a name of its own, or to prove that it has the name.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use convoy_base::id::Role;
+use convoy_config::settings::Server;
+use hyper::header::HOST;
+use hyper::{StatusCode, Uri};
+use tokio::time::timeout;
+use tracing::{error, info, warn};
+
+use super::command::{Command, NEEDED};
+use super::request::{Form, parameters};
+use super::{Pages, api, key, media_type, pages, status_code};
+use crate::http::{Answer, Asked, reply};
+
+/// How long a command is waited for; it goes on in any case.
+const PATIENCE: Duration = Duration::from_secs(40);
+
+/// Are commands posted there? Browsers post below `/ui`.
+pub(super) fn takes(path: &str) -> bool {
+    ["/command", "/ui/command"].contains(&path)
+}
+
+/// What is told, and with which status.
+type Told = (StatusCode, String);
+
+/// A form that was sent.
+#[derive(Debug, PartialEq, Eq)]
+struct Posted {
+    command: String,
+    token: String,
+    form: Form,
+}
+
+impl Posted {
+    fn read(path: &str, content: &str) -> Self {
+        let form = if path.starts_with("/ui/") { Form::Html } else { Form::Json };
+        let mut posted = Self { command: String::new(), token: String::new(), form };
+        for (name, value) in parameters(content) {
+            match name.as_str() {
+                "command" => posted.command = value,
+                "CSRFToken" => posted.token = value,
+                // As text or not, it is the same.
+                "format" if form == Form::Json && value.starts_with("xml") => {
+                    posted.form = Form::Xml;
+                }
+                _ => {}
+            }
+        }
+        posted
+    }
+}
+
+impl Pages {
+    /// The token for a page; empty for one that another web site may read. It could post it to our
+    /// address.
+    pub(super) fn token_for(&self, asked: &Asked, server: &Server) -> Arc<str> {
+        match is_meant(asked, &server.host_name) {
+            true => Arc::clone(&self.token),
+            false => Arc::from(""),
+        }
+    }
+
+    /// Takes a command from a client who may read.
+    pub(super) async fn take(&self, asked: &Asked, role: Role, server: &Server) -> Answer {
+        let content = String::from_utf8_lossy(asked.content.as_deref().unwrap_or_default());
+        let posted = Posted::read(asked.uri.path(), &content);
+        let (status, text) = match self.judge(asked, &posted, role, server) {
+            Ok(command) => {
+                let by_key = server.web.access.knows(key(asked));
+                let how = if by_key { " with an API key" } else { "" };
+                info!("web monitor: command of {}{how}: {}", asked.client, posted.command);
+                self.carry_out(command, posted.command.clone()).await
+            }
+            Err(refusal) => refusal,
+        };
+        let text = match posted.form {
+            Form::Html => pages::told(&server.host_name, &text),
+            form if status != StatusCode::OK => api::failure(form, &text),
+            form => api::told(form, &text),
+        };
+        reply(status, media_type(posted.form), text)
+    }
+
+    /// The command, if it may be given.
+    fn judge(
+        &self,
+        asked: &Asked,
+        posted: &Posted,
+        role: Role,
+        server: &Server,
+    ) -> Result<Command, Told> {
+        if asked.content.is_none() {
+            return Err((StatusCode::BAD_REQUEST, "The command did not come whole.".to_owned()));
+        }
+        let refusal = |text: &str| Err((StatusCode::FORBIDDEN, text.to_owned()));
+        if role < NEEDED {
+            return refusal("Commands need the level operator: see http-access.");
+        }
+        if server.web.csrf_protection && !server.web.access.knows(key(asked)) {
+            if !is_meant(asked, &server.host_name) {
+                return refusal(
+                    "Come by HTTPS, or by this node's host-name or address: another web site may \
+                     have led you here.",
+                );
+            }
+            let (known, token) = (self.token.as_bytes(), posted.token.as_bytes());
+            if verify_slices_are_equal(known, token).is_err() {
+                return refusal("Load the page of the queue anew, or send an http-api-key.");
+            }
+        }
+        Command::read(&posted.command).ok_or_else(|| {
+            let text = "Commands are pause, resume, schedule and delete: see docs/monitor.md.";
+            (StatusCode::BAD_REQUEST, text.to_owned())
+        })
+    }
+
+    /// Does it whether or not the client waits. The log has the end in any case.
+    async fn carry_out(&self, command: Command, words: String) -> Told {
+        let Ok(place) = Arc::clone(&self.at_work).try_acquire_owned() else {
+            let text = "Other commands are carried out: try again later.";
+            return (StatusCode::SERVICE_UNAVAILABLE, text.to_owned());
+        };
+        let ports = Arc::clone(&self.ports);
+        let working = tokio::spawn(async move {
+            let _place = place;
+            let done = Box::pin(command.run(&ports)).await;
+            match &done {
+                Ok(text) => info!("web monitor: {words}: {text}"),
+                Err(status) => warn!("web monitor: {words} failed: {}", status.message()),
+            }
+            done
+        });
+        match timeout(PATIENCE, working).await {
+            Ok(Ok(Ok(text))) => (StatusCode::OK, text),
+            Ok(Ok(Err(status))) => (status_code(status.code()), status.message().to_owned()),
+            Ok(Err(failed)) => {
+                error!("a command of the web monitor failed: {failed}");
+                (StatusCode::INTERNAL_SERVER_ERROR, "See the log.".to_owned())
+            }
+            Err(_late) => (StatusCode::OK, "It takes long, and goes on.".to_owned()),
+        }
+    }
+}
+
+/// Does the browser know that it talks to this node, and not to another web site?
+fn is_meant(asked: &Asked, host_name: &str) -> bool {
+    asked.encrypted || is_own_name(asked, host_name)
+}
+
+/// Is the node called by its address, or by a name that nobody else can lead here?
+fn is_own_name(asked: &Asked, host_name: &str) -> bool {
+    let host = asked.headers.get(HOST).and_then(|host| host.to_str().ok());
+    let uri = host.and_then(|host| format!("http://{host}/").parse::<Uri>().ok());
+    let host = uri.as_ref().and_then(Uri::host).unwrap_or_default();
+    let host = host.trim_matches(['[', ']']);
+    let is_named = [host_name, "localhost"].iter().any(|name| host.eq_ignore_ascii_case(name));
+    is_named || host.parse::<IpAddr>().is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::header::HeaderValue;
+    use hyper::{HeaderMap, Method};
+
+    use super::*;
+
+    #[test]
+    fn forms_are_read() {
+        let posted = |command: &str, token: &str, form| Posted {
+            command: command.to_owned(),
+            token: token.to_owned(),
+            form,
+        };
+        for (path, content, expected) in [
+            ("/ui/command", "CSRFToken=x&command=a+b%2Fc", posted("a b/c", "x", Form::Html)),
+            ("/ui/command", "command=a&format=xml", posted("a", "", Form::Html)),
+            ("/command", "command=a&format=json", posted("a", "", Form::Json)),
+            ("/command", "command=a&format=xml-text", posted("a", "", Form::Xml)),
+            ("/command", "", posted("", "", Form::Json)),
+        ] {
+            assert_eq!(Posted::read(path, content), expected, "{path} {content}");
+        }
+    }
+
+    #[test]
+    fn only_own_names_are_trusted() {
+        for (host, expected) in [
+            (Some("mx1.example.com:8080"), true),
+            (Some("MX1.example.com"), true),
+            (Some("localhost:8080"), true),
+            (Some("10.0.0.1:8080"), true),
+            (Some("[::1]:8080"), true),
+            (Some("evil.example"), false),
+            (Some("10.0.0.1.evil.example:8080"), false),
+            (Some("evil.example/mx1.example.com"), false),
+            (None, false),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.extend(host.map(|host| (HOST, HeaderValue::from_static(host))));
+            let asked = Asked {
+                client: IpAddr::from([127, 0, 0, 1]),
+                encrypted: false,
+                method: Method::POST,
+                uri: Uri::from_static("/command"),
+                headers,
+                content: None,
+            };
+            assert_eq!(is_own_name(&asked, "mx1.example.com"), expected, "{host:?}");
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Asks the owners for what a page shows. Nothing is read from the store for it, and no table has
+//! more than [`MOST`] rows.
+
+use convoy_config::model::monitor::{RowOrder, WebMonitor};
+use convoy_proto::admin as proto;
+use tonic::Status;
+
+use super::request::{Ask, Only, Topic};
+use crate::cluster::members;
+use crate::node::status;
+use crate::queues::show::{self, Listed};
+use crate::rpc::fan_out::Scope;
+use crate::service::Ports;
+use crate::tls::{certificates, stats};
+
+/// Rows of a table.
+pub(super) const MOST: u32 = 1000;
+
+/// What was found.
+pub(super) enum Found {
+    Status(Box<proto::StatusReply>),
+    Queues(Listed<proto::QueueRow>),
+    Domains(Listed<proto::DomainRow>),
+    Vmtas(Listed<proto::VmtaRow>),
+    Jobs(Listed<proto::JobRow>),
+    Cluster(Box<proto::ClusterStatusReply>),
+    Tls(Box<proto::TlsReply>),
+    Certificates(proto::CertShowReply),
+}
+
+/// Finds what is asked for.
+pub(super) async fn find(ports: &Ports, ask: &Ask, usual: &WebMonitor) -> Result<Found, Status> {
+    let scope = if ask.everywhere { Scope::Everywhere } else { Scope::Here };
+    let max_items = rows(ask.most.unwrap_or(usual.max_items));
+    let sort = ask.sort.unwrap_or(match usual.order {
+        RowOrder::Recipients => proto::Sort::Recipients,
+        RowOrder::Name => proto::Sort::Name,
+        RowOrder::Size => proto::Sort::Size,
+    });
+    let (connected, errors) = (ask.only == Only::Connected, ask.only == Only::Errors);
+    Ok(match ask.topic {
+        Topic::Status => Found::Status(Box::new(status::status(ports, scope).await)),
+        Topic::Queues | Topic::Queue => {
+            let mode = match ask.only {
+                Only::Backoff => proto::QueueMode::Backoff,
+                Only::All | Only::Errors | Only::Paused | Only::Connected => {
+                    proto::QueueMode::Unspecified
+                }
+            };
+            let request = proto::QueuesRequest {
+                pattern: ask.queue.clone(),
+                connected,
+                paused: ask.only == Only::Paused,
+                mode: mode.into(),
+                errors,
+                sort: sort.into(),
+                max_items,
+                mode_events: ask.topic == Topic::Queue,
+                ..proto::QueuesRequest::default()
+            };
+            Found::Queues(show::list_queues(ports, scope, &request).await?)
+        }
+        Topic::Domains => {
+            let request = proto::DomainsRequest {
+                connected,
+                errors,
+                sort: sort.into(),
+                max_items,
+                ..proto::DomainsRequest::default()
+            };
+            Found::Domains(show::list_domains(ports, scope, &request).await)
+        }
+        Topic::Vmtas => {
+            let request = proto::VmtasRequest { sort: sort.into(), max_items };
+            Found::Vmtas(show::list_vmtas(ports, scope, &request).await)
+        }
+        Topic::Jobs => {
+            let request = proto::JobsRequest { sort: sort.into(), max_items };
+            Found::Jobs(show::list_jobs(ports, scope, &request).await)
+        }
+        // What one node sees of a cluster says little.
+        Topic::Cluster => Found::Cluster(Box::new(members::status(ports, Scope::Everywhere).await)),
+        Topic::Tls => {
+            let request = proto::TlsRequest { domain: String::new(), max_items };
+            Found::Tls(Box::new(stats::lately(ports, scope, &request).await))
+        }
+        Topic::Certificates => Found::Certificates(certificates::show(ports, scope).await),
+    })
+}
+
+const fn rows(wanted: u32) -> u32 {
+    if wanted == 0 || wanted > MOST { MOST } else { wanted }
+}

@@ -1,0 +1,396 @@
+//! Pages for people. Pure: what was found in, HTML out.
+
+mod cluster;
+
+use convoy_proto::admin as proto;
+use convoy_proto::admin::{Connections, Missing, QueueTotals, Traffic, TrafficWindows};
+use convoy_proto::format::{damaged_file, kbytes, percent, time, uptime};
+use convoy_proto::tree::run_state;
+
+use super::data::{Found, MOST};
+use super::html::{Cell, Html};
+use super::request::{Ask, Link, Only, Topic};
+use crate::queues::show::Listed;
+
+/// What stands around every page.
+pub(super) struct Frame<'a> {
+    pub(super) ask: &'a Ask,
+    pub(super) host_name: &'a str,
+    pub(super) node: u64,
+    pub(super) now_ms: u64,
+    /// Nodes of the cluster, this one included.
+    pub(super) nodes: usize,
+    /// What a command has to bring along, for who may give some.
+    pub(super) token: Option<&'a str>,
+}
+
+/// The menu. A queue's own page is reached from the others.
+const MENU: [(Topic, &str); 8] = [
+    (Topic::Status, "Status"),
+    (Topic::Queues, "Queues"),
+    (Topic::Domains, "Domains"),
+    (Topic::Vmtas, "Virtual MTAs"),
+    (Topic::Jobs, "Jobs"),
+    (Topic::Cluster, "Cluster"),
+    (Topic::Tls, "TLS"),
+    (Topic::Certificates, "Certificates"),
+];
+
+/// A whole page.
+pub(super) fn page(found: &Found, frame: &Frame<'_>) -> String {
+    let ask = frame.ask;
+    let title = match ask.topic {
+        Topic::Queue => ask.queue.as_str(),
+        topic => MENU.iter().find(|(of, _)| *of == topic).map_or("", |(_, title)| *title),
+    };
+    let mut html = Html::default();
+    begin(&mut html);
+    html.markup("<meta http-equiv=\"refresh\" content=\"60\">");
+    body(&mut html, title, frame.host_name);
+    header(&mut html, frame);
+    html.markup("<main><h1>").text(title).markup("</h1>");
+    content(&mut html, found, frame);
+    html.markup("</main><footer>")
+        .text(time(frame.now_ms))
+        .markup(". This page is loaded anew every minute.")
+        .markup("</footer></body></html>\n");
+    html.into_text()
+}
+
+/// What became of a command. To load this page anew by itself would give the command again.
+pub(super) fn told(host_name: &str, text: &str) -> String {
+    let mut html = Html::default();
+    begin(&mut html);
+    body(&mut html, "Command", host_name);
+    html.markup("<main><h1>Command</h1>").paragraph(text);
+    html.markup("<p><a href=\"queues\">Queues</a></p></main></body></html>\n");
+    html.into_text()
+}
+
+fn begin(html: &mut Html) {
+    html.markup("<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\">")
+        .markup("<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">");
+}
+
+fn body(html: &mut Html, title: &str, host_name: &str) {
+    html.markup("<title>")
+        .text(format_args!("{title} - {host_name}"))
+        .markup("</title>")
+        .style()
+        .markup("</head><body>");
+}
+
+fn header(html: &mut Html, frame: &Frame<'_>) {
+    let ask = frame.ask;
+    html.markup("<header><strong>").text(frame.host_name).markup("</strong><span>");
+    html.text(format_args!("n{}, Convoy {}", frame.node, convoy_base::VERSION)).markup("</span>");
+    // The whole cluster in any case is the page about it.
+    if frame.nodes > 1 && ask.topic != Topic::Cluster {
+        let other = Link::again(&Ask { everywhere: !ask.everywhere, ..ask.clone() });
+        let (shown, label) = match ask.everywhere {
+            true => (format!("all {} nodes", frame.nodes), "this node alone"),
+            false => ("this node alone".to_owned(), "all nodes"),
+        };
+        html.markup("<span>Figures of ").text(shown).markup("; ");
+        html.link(&other, label).markup("</span>");
+    }
+    html.markup("</header><nav>");
+    for (topic, title) in MENU {
+        let link = Link::to(topic, ask);
+        if topic == ask.topic {
+            html.markup("<a aria-current=\"page\" href=\"").text(link.as_str()).markup("\">");
+            html.text(title).markup("</a>");
+        } else {
+            html.link(&link, title);
+        }
+    }
+    html.markup("</nav>");
+}
+
+fn content(html: &mut Html, found: &Found, frame: &Frame<'_>) {
+    let ask = frame.ask;
+    match found {
+        Found::Status(reply) => status(html, reply),
+        Found::Queues(listed) if ask.topic == Topic::Queue => {
+            if let Some(token) = frame.token {
+                commands(html, &ask.queue, token);
+            }
+            queue(html, listed, frame);
+        }
+        Found::Queues(listed) => queues(html, listed, ask),
+        Found::Domains(listed) => domains(html, listed, ask),
+        Found::Vmtas(listed) => vmtas(html, listed, ask),
+        Found::Jobs(listed) => jobs(html, listed, ask),
+        Found::Cluster(reply) => cluster::members(html, reply),
+        Found::Tls(reply) => cluster::tls(html, reply),
+        Found::Certificates(reply) => cluster::certificates(html, reply),
+    }
+}
+
+/// Nodes without which the figures are.
+fn missing(html: &mut Html, missing: &[Missing]) {
+    for gone in missing {
+        html.warning(format_args!("n{} does not answer: {}", gone.node, gone.reason));
+    }
+}
+
+type Pick = fn(&TrafficWindows) -> Option<Traffic>;
+
+const WINDOWS: [(&str, Pick); 5] = [
+    ("Total", |w| w.total),
+    ("Last hour", |w| w.last_hour),
+    ("Top hour", |w| w.top_hour),
+    ("Last minute", |w| w.last_minute),
+    ("Top minute", |w| w.top_minute),
+];
+
+fn status(html: &mut Html, reply: &proto::StatusReply) {
+    let store = reply.store.clone().unwrap_or_default();
+    missing(html, &reply.missing);
+    if !store.refusing.is_empty() {
+        html.warning(format_args!("No mail is accepted: {}", store.refusing));
+    }
+    for file in &reply.damage {
+        html.warning(format_args!("{}", damaged_file(file)));
+    }
+    let traffic = reply.traffic.unwrap_or_default();
+    let both = [traffic.inbound.unwrap_or_default(), traffic.outbound.unwrap_or_default()];
+    let (inbound, outbound) = ("in: recipients", "out: recipients");
+    let head = ["", inbound, "messages", "kbytes", outbound, "messages", "kbytes"];
+    html.heading("Traffic").table(
+        &head.map(Cell::number),
+        WINDOWS.map(|(name, pick)| {
+            let figures = both.iter().flat_map(|windows| {
+                let Traffic { recipients, messages, bytes } = pick(windows).unwrap_or_default();
+                [Cell::number(recipients), Cell::number(messages), Cell::number(kbytes(bytes))]
+            });
+            std::iter::once(Cell::text(name)).chain(figures).collect::<Vec<_>>()
+        }),
+    );
+    let connections = |name: &str, figures: Option<Connections>| {
+        let Connections { current, top, maximum } = figures.unwrap_or_default();
+        vec![Cell::text(name), Cell::number(current), Cell::number(top), Cell::number(maximum)]
+    };
+    html.heading("Connections").table(
+        &["", "active", "top", "maximum"].map(Cell::number),
+        [connections("Inbound", reply.inbound), connections("Outbound", reply.outbound)],
+    );
+    let queues = |name: &str, totals: Option<QueueTotals>| {
+        let QueueTotals { recipients, domains, bytes } = totals.unwrap_or_default();
+        let bytes = Cell::number(kbytes(bytes));
+        vec![Cell::text(name), Cell::number(recipients), Cell::number(domains), bytes]
+    };
+    html.heading("Queues").table(
+        &["", "recipients", "domains", "kbytes"].map(Cell::number),
+        [queues("SMTP", reply.smtp_queues), queues("Other", reply.other_queues)],
+    );
+    let seconds = reply.time_now_ms.saturating_sub(reply.started_ms) / 1000;
+    html.heading("Node").facts(&[
+        ("State", run_state(reply).to_owned()),
+        ("Started", time(reply.started_ms)),
+        ("Uptime", uptime(seconds).replace("  ", " days, ")),
+        ("Free for the store", format!("{} MB", store.free_bytes >> 20)),
+    ]);
+    if !reply.nodes.is_empty() {
+        cluster::nodes(html, &reply.nodes);
+    }
+}
+
+/// How much of a list is shown, and the way to more of it.
+fn end<R>(html: &mut Html, listed: &Listed<R>, ask: &Ask, what: &str) {
+    let end = &listed.end;
+    html.markup("<p>").text(format_args!(
+        "{} of {} {what} shown, with {} recipients in all. ",
+        end.shown, end.total, listed.recipients
+    ));
+    if end.shown < end.total && end.shown < u64::from(MOST) {
+        let more = (end.shown.max(1) * 10).min(MOST.into()).to_string();
+        let link = Link::again(ask).with("maxitems", &more);
+        let link = match ask.sort_name() {
+            Some(name) => link.with("sort", name),
+            None => link,
+        };
+        html.link(&link, "More");
+    }
+    html.markup("</p>");
+    missing(html, &end.missing);
+}
+
+/// Headings that sort: by name, by recipients, by size.
+fn sorting(ask: &Ask, name: &str) -> [Cell; 3] {
+    let by = |order| Link::again(ask).with("sort", order);
+    [
+        Cell::Link(by("name"), name.to_owned()),
+        Cell::Sort(by("rcpt"), "recipients".to_owned()),
+        Cell::Sort(by("size"), "kbytes".to_owned()),
+    ]
+}
+
+fn queues(html: &mut Html, listed: &Listed<proto::QueueRow>, ask: &Ask) {
+    html.markup("<form action=\"queues\"><input name=\"queue\" aria-label=\"Queues\" ")
+        .markup("placeholder=\"DOMAIN/VMTA, * for any\" value=\"")
+        .text(&ask.queue)
+        .markup("\"><button>Show</button>");
+    if ask.everywhere {
+        html.markup("<input type=\"hidden\" name=\"nodes\" value=\"all\">");
+    }
+    html.markup("</form><nav>");
+    for only in Only::ALL {
+        let label = match only {
+            Only::All => "All",
+            Only::Errors => "With errors",
+            Only::Backoff => "In back-off mode",
+            Only::Paused => "Paused",
+            Only::Connected => "Connected",
+        };
+        if only == ask.only {
+            html.markup("<strong>").text(label).markup("</strong>");
+        } else {
+            html.link(&Link::again(&Ask { only, ..ask.clone() }), label);
+        }
+    }
+    html.markup("</nav>");
+    let [name, recipients, size] = sorting(ask, "queue");
+    let more = ["state", "retry", "last error"].map(Cell::text);
+    let head = [name, recipients, size, Cell::number("connections")];
+    let rows = listed.rows.iter().map(|row| {
+        vec![
+            Cell::Link(Link::to(Topic::Queue, ask).with("queue", &row.name), row.name.clone()),
+            Cell::number(row.recipients),
+            Cell::number(kbytes(row.bytes)),
+            Cell::number(row.connections),
+            Cell::text(state(row)),
+            Cell::time(row.retry_ms),
+            Cell::text(&row.last_error),
+        ]
+    });
+    html.table(&head.into_iter().chain(more).collect::<Vec<_>>(), rows);
+    end(html, listed, ask, "queues");
+}
+
+fn state(row: &proto::QueueRow) -> &'static str {
+    match (row.paused, row.mode() == proto::QueueMode::Backoff) {
+        (false, false) => "",
+        (true, false) => "paused",
+        (false, true) => "back-off",
+        (true, true) => "paused, back-off",
+    }
+}
+
+/// Buttons with commands about a queue, worded as [`super::command`] reads them.
+fn commands(html: &mut Html, queue: &str, token: &str) {
+    let form = |html: &mut Html| {
+        html.markup("<form method=\"post\" action=\"command\"><input type=\"hidden\" ")
+            .markup("name=\"CSRFToken\" value=\"")
+            .text(token)
+            .markup("\">");
+    };
+    let button = |html: &mut Html, command: &'static str, label: &'static str| {
+        html.markup("<button name=\"command\" value=\"").markup(command).text(queue);
+        html.markup("\">").markup(label).markup("</button>");
+    };
+    form(html);
+    button(html, "pause queue ", "Pause");
+    button(html, "resume queue ", "Resume");
+    button(html, "schedule --retry-recipients ", "Try now");
+    html.markup("</form>");
+    form(html);
+    // Browsers send the form only with the mark.
+    html.markup("<label><input type=\"checkbox\" required> all its mail, for good</label>");
+    button(html, "delete --queue=", "Delete");
+    html.markup("</form>");
+}
+
+/// One queue, or as many as a pattern means.
+fn queue(html: &mut Html, listed: &Listed<proto::QueueRow>, frame: &Frame<'_>) {
+    missing(html, &listed.end.missing);
+    if listed.rows.is_empty() {
+        html.paragraph(match frame.nodes > 1 && !frame.ask.everywhere {
+            true => "This node has nothing in this queue; others may: look at all nodes.",
+            false => "There is nothing in this queue.",
+        });
+    }
+    for row in &listed.rows {
+        if listed.rows.len() > 1 {
+            html.heading(&row.name);
+        }
+        let mut facts = vec![
+            ("Recipients", row.recipients.to_string()),
+            ("Size", format!("{} kbytes", kbytes(row.bytes))),
+            ("Connections", row.connections.to_string()),
+            ("State", if state(row).is_empty() { "normal" } else { state(row) }.to_owned()),
+        ];
+        let known = [
+            ("Priority", row.priority.map(|level| level.to_string()).unwrap_or_default()),
+            ("Next try", time(row.retry_ms)),
+            ("They wait", row.waiting_for.clone()),
+            ("Back-off mode since", time(row.mode_since_ms)),
+            ("Back-off mode until", time(row.mode_until_ms)),
+            ("Reason for it", row.mode_reason.clone()),
+            ("Last error", row.last_error.clone()),
+            ("Last error at", time(row.last_error_ms)),
+        ];
+        facts.extend(known.into_iter().filter(|(_, value)| !value.is_empty()));
+        html.facts(&facts);
+        if !row.events.is_empty() {
+            let events = row.events.iter().rev();
+            html.heading("Events").table(
+                &["time", "event"].map(Cell::text),
+                events.map(|event| vec![Cell::time(event.at_ms), Cell::text(&event.text)]),
+            );
+        }
+    }
+}
+
+fn domains(html: &mut Html, listed: &Listed<proto::DomainRow>, ask: &Ask) {
+    let [name, recipients, size] = sorting(ask, "domain");
+    let head = [name, recipients, size, Cell::number("connections"), Cell::text("last error")];
+    let rows = listed.rows.iter().map(|row| {
+        let queues = Link::to(Topic::Queues, ask).with("queue", &format!("{}/*", row.name));
+        vec![
+            Cell::Link(queues, row.name.clone()),
+            Cell::number(row.recipients),
+            Cell::number(kbytes(row.bytes)),
+            Cell::number(row.connections),
+            Cell::text(&row.last_error),
+        ]
+    });
+    html.table(&head, rows);
+    end(html, listed, ask, "domains");
+}
+
+fn vmtas(html: &mut Html, listed: &Listed<proto::VmtaRow>, ask: &Ask) {
+    let [name, recipients, size] = sorting(ask, "virtual MTA");
+    let more = ["% of all", "domains", "connections"].map(Cell::number);
+    let rows = listed.rows.iter().map(|row| {
+        let queues = Link::to(Topic::Queues, ask).with("queue", &format!("*/{}", row.name));
+        vec![
+            Cell::Link(queues, row.name.clone()),
+            Cell::number(row.recipients),
+            Cell::number(kbytes(row.bytes)),
+            Cell::number(percent(row.recipients, row.all_recipients)),
+            Cell::number(row.domains),
+            Cell::number(row.connections),
+        ]
+    });
+    let head = [name, recipients, size].into_iter().chain(more);
+    html.table(&head.collect::<Vec<_>>(), rows);
+    end(html, listed, ask, "virtual MTAs");
+}
+
+fn jobs(html: &mut Html, listed: &Listed<proto::JobRow>, ask: &Ask) {
+    let [name, recipients, size] = sorting(ask, "job");
+    let rows = listed.rows.iter().map(|row| {
+        vec![
+            Cell::text(&row.id),
+            Cell::number(row.recipients),
+            Cell::number(kbytes(row.bytes)),
+            Cell::text(if row.paused { "paused" } else { "" }),
+        ]
+    });
+    html.table(&[name, recipients, size, Cell::text("state")], rows);
+    end(html, listed, ask, "jobs");
+}
+
+#[cfg(test)]
+mod tests;

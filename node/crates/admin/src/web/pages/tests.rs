@@ -1,0 +1,152 @@
+//! Pages about what hostile clients and servers would like to have in them.
+
+use convoy_proto::admin::{
+    CertNode, Certificate, CertificateLink, ClusterGroup, ClusterMember, JobRow, ListEnd,
+    QueueEvent, QueueRow, StatusReply, TlsDomain, TlsFailure, TlsTally,
+};
+
+use super::*;
+use crate::web::request::Form;
+
+const HOSTILE: &str = "</td><script>alert('x')</script>\"&";
+
+fn ask(topic: Topic) -> Ask {
+    Ask {
+        topic,
+        form: Form::Html,
+        everywhere: false,
+        sort: None,
+        most: None,
+        queue: HOSTILE.to_owned(),
+        only: Only::All,
+    }
+}
+
+fn listed<R>(row: R) -> Listed<R> {
+    let end = ListEnd { shown: 1, total: 30, missing: vec![gone()] };
+    Listed { rows: vec![row], end, recipients: 99 }
+}
+
+fn gone() -> Missing {
+    Missing { node: 3, reason: HOSTILE.to_owned() }
+}
+
+fn shown(found: &Found, topic: Topic) -> String {
+    let ask = ask(topic);
+    let (host_name, token) = (HOSTILE, Some("secret"));
+    page(found, &Frame { ask: &ask, host_name, node: 1, now_ms: 90_000_000, nodes: 3, token })
+}
+
+fn all() -> Vec<(Topic, Found)> {
+    let text = || HOSTILE.to_owned();
+    let queue = || QueueRow {
+        name: text(),
+        last_error: text(),
+        mode_reason: text(),
+        events: vec![QueueEvent { text: text(), ..QueueEvent::default() }],
+        ..QueueRow::default()
+    };
+    let failure = TlsFailure { last_reason: text(), ..TlsFailure::default() };
+    let tally = TlsTally { encrypted: 3, clear: 1, failures: vec![failure], ..TlsTally::default() };
+    let certificate = Certificate {
+        file: text(),
+        uses: vec![text()],
+        names: vec![text()],
+        warnings: vec![text()],
+        leaf: Some(CertificateLink { until_ms: 3 * 86_400_000, ..CertificateLink::default() }),
+        ..Certificate::default()
+    };
+    let node = CertNode {
+        host_name: text(),
+        refused: text(),
+        certificates: vec![certificate],
+        ..CertNode::default()
+    };
+    let status = StatusReply { host_name: text(), missing: vec![gone()], ..StatusReply::default() };
+    let status = StatusReply { nodes: vec![status.clone()], ..status };
+    let cluster = proto::ClusterStatusReply {
+        cluster: text(),
+        members: vec![ClusterMember { name: text(), address: text(), ..Default::default() }],
+        groups: vec![ClusterGroup { name: text(), ..Default::default() }],
+        warnings: vec![text()],
+        ..Default::default()
+    };
+    let tls = proto::TlsReply {
+        domains: vec![TlsDomain { domain: text(), tally: Some(tally) }],
+        end: Some(ListEnd { missing: vec![gone()], ..ListEnd::default() }),
+        ..Default::default()
+    };
+    vec![
+        (Topic::Status, Found::Status(Box::new(status))),
+        (Topic::Queues, Found::Queues(listed(queue()))),
+        (Topic::Queue, Found::Queues(listed(queue()))),
+        (
+            Topic::Domains,
+            Found::Domains(listed(proto::DomainRow {
+                name: text(),
+                last_error: text(),
+                ..Default::default()
+            })),
+        ),
+        (Topic::Vmtas, Found::Vmtas(listed(proto::VmtaRow { name: text(), ..Default::default() }))),
+        (Topic::Jobs, Found::Jobs(listed(JobRow { id: text(), ..JobRow::default() }))),
+        (Topic::Cluster, Found::Cluster(Box::new(cluster))),
+        (Topic::Tls, Found::Tls(Box::new(tls))),
+        (
+            Topic::Certificates,
+            Found::Certificates(proto::CertShowReply { nodes: vec![node], missing: vec![gone()] }),
+        ),
+    ]
+}
+
+#[test]
+fn nothing_hostile_gets_into_a_page_but_as_text() {
+    let topics: Vec<Topic> = all().iter().map(|(topic, _)| *topic).collect();
+    assert_eq!(topics, Topic::ALL);
+    for (topic, found) in all() {
+        let page = shown(&found, topic);
+        assert!(!page.contains("<script") && !page.contains("alert('"), "{topic:?}: {page}");
+        assert!(page.contains("&lt;script&gt;alert(&#39;x&#39;)"), "{topic:?}: {page}");
+        // Every element that is opened is closed, but for those that have no end.
+        for element in ["html", "body", "main", "nav", "table", "tr", "td", "a", "p", "dl", "form"]
+        {
+            let opened = page.matches(&format!("<{element}>")).count()
+                + page.matches(&format!("<{element} ")).count();
+            let closed = page.matches(&format!("</{element}>")).count();
+            assert_eq!(opened, closed, "{topic:?}: {element} in {page}");
+        }
+    }
+}
+
+#[test]
+fn links_lead_to_what_they_name() {
+    let row = QueueRow { name: "a.example/{default}".to_owned(), ..QueueRow::default() };
+    let page = shown(&Found::Queues(listed(row)), Topic::Queues);
+    let link = "<a href=\"queueDetail?queue=a.example/%7Bdefault%7D\">a.example/{default}</a>";
+    assert!(page.contains(link), "{page}");
+    assert!(page.contains("1 of 30 queues shown, with 99 recipients in all."), "{page}");
+    assert!(page.contains("maxitems=10\">More</a>"), "{page}");
+    // From one node to all of them, and about the same queues.
+    assert!(page.contains("nodes=all&amp;queue=%3C/td%3E%3Cscript"), "{page}");
+}
+
+#[test]
+fn certificates_have_their_days() {
+    let (topic, found) = all().pop().unwrap();
+    assert!(shown(&found, topic).contains("<td class=\"n\">3</td>"));
+}
+
+#[test]
+fn an_empty_queue_may_have_mail_on_other_nodes() {
+    let none = Listed { rows: Vec::new(), end: ListEnd::default(), recipients: 0 };
+    let found = Found::Queues(none);
+    for (nodes, everywhere, expected) in [
+        (1, false, "There is nothing in this queue."),
+        (3, false, "others may: look at all nodes."),
+        (3, true, "There is nothing in this queue."),
+    ] {
+        let ask = Ask { everywhere, ..ask(Topic::Queue) };
+        let frame = Frame { ask: &ask, host_name: "mx", node: 1, now_ms: 0, nodes, token: None };
+        assert!(page(&found, &frame).contains(expected), "{nodes} {everywhere}");
+    }
+}

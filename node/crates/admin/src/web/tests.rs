@@ -1,0 +1,248 @@
+//! The monitor over a real socket, with owners that say what a test wants.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use convoy_base::id::QueueName;
+use convoy_state::activity::Activity;
+use convoy_state::api::Inspect as _;
+use convoy_state::model::Switches;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpSocket;
+
+use super::*;
+use crate::testing::{Delivery, Runtime, Store, ports, stored};
+
+const KEY: &str = "0123456789abcdef0123456789abcdef";
+
+struct Settings(Arc<Config>);
+
+impl WebPort for Settings {
+    fn config(&self) -> Arc<Config> {
+        Arc::clone(&self.0)
+    }
+
+    fn tls(&self) -> Option<Arc<ServerConfig>> {
+        None
+    }
+
+    fn shook_hands(&self, _: IpAddr, _: Result<&ServerConnection, &io::Error>) {}
+}
+
+struct Site {
+    web: Web,
+    store: Arc<Store>,
+}
+
+struct Reply {
+    status: u16,
+    head: String,
+    body: String,
+}
+
+impl Site {
+    fn start(lines: &str) -> Self {
+        let store = Arc::new(Store::default());
+        store.insert(stored(1, 1000));
+        let delivery = Arc::new(Delivery::default());
+        // No recipient could have such a domain, but who knows what comes.
+        let hostile = QueueName { domain: "<b>x".into(), vmta: "\"v".into() };
+        let activity = Activity { connections: 1, ..Activity::default() };
+        delivery.activity.lock().insert(hostile, activity);
+        let config = Config::from_text(lines).unwrap();
+        let runtime = Arc::new(Runtime::new(config.clone()));
+        let ports = Ports { queue: store.clone(), delivery, ..ports(runtime) };
+        let pages = Pages::new(Arc::new(ports), Arc::new(Settings(Arc::new(config))));
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        socket.set_nonblocking(true).unwrap();
+        Self { web: Web::start(socket, &Arc::new(pages)).unwrap(), store }
+    }
+
+    async fn get(&self, path: &str) -> Reply {
+        self.ask("127.0.0.1", "GET", path, "").await
+    }
+
+    /// What a client at `from` gets.
+    async fn ask(&self, from: &str, method: &str, path: &str, headers: &str) -> Reply {
+        let head = format!(
+            "{method} {path} HTTP/1.1\r\nHost: [::1]\r\nConnection: close\r\n{headers}\r\n"
+        );
+        self.exchange(from, &head).await
+    }
+
+    /// Posts a form, to a node that the client calls `host`.
+    async fn post(&self, from: &str, host: &str, headers: &str, form: &str) -> Reply {
+        let length = form.len();
+        let request = format!(
+            "POST /command HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n{headers}\
+             Content-Length: {length}\r\n\r\n{form}"
+        );
+        self.exchange(from, &request).await
+    }
+
+    async fn exchange(&self, from: &str, request: &str) -> Reply {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(SocketAddr::new(from.parse().unwrap(), 0)).unwrap();
+        let mut stream = socket.connect(self.web.address()).await.unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut text = String::new();
+        stream.read_to_string(&mut text).await.unwrap();
+        let (head, body) = text.split_once("\r\n\r\n").unwrap();
+        let status = head.split(' ').nth(1).unwrap().parse().unwrap();
+        Reply { status, head: head.to_ascii_lowercase(), body: body.to_owned() }
+    }
+}
+
+#[tokio::test]
+async fn only_those_read_who_may() {
+    let lines = "http-access 127.0.0.2 none\nhttp-access 127.0.0.1 monitor\n";
+    let site = Site::start(&format!("{lines}http-api-key {KEY}\n"));
+    let key = format!("X-API-Key: {KEY}\r\n");
+    for (from, headers, expected) in [
+        ("127.0.0.1", "", 200),
+        ("127.0.0.2", "", 403),
+        ("127.0.0.3", "", 403),
+        ("127.0.0.2", key.as_str(), 200),
+        ("127.0.0.2", "X-API-Key: x\r\n", 403),
+    ] {
+        for path in ["/ui/status", "/status?format=xml", "/queues?format=json"] {
+            let reply = site.ask(from, "GET", path, headers).await;
+            assert_eq!(reply.status, expected, "{from} {path} {headers}");
+            assert_eq!(reply.body.contains("see http-access"), expected == 403, "{}", reply.body);
+        }
+    }
+    // Strangers do not even learn what there is.
+    assert_eq!(site.ask("127.0.0.2", "GET", "/nothing", "").await.status, 403);
+}
+
+#[tokio::test]
+async fn pages_are_only_read() {
+    let site = Site::start("http-access 127.0.0.1 admin\n");
+    for method in ["POST", "PUT", "DELETE", "OPTIONS"] {
+        let reply = site.ask("127.0.0.1", method, "/status?format=json", "").await;
+        assert_eq!(reply.status, 405, "{method}");
+        assert!(reply.head.contains("allow: get, head"), "{}", reply.head);
+    }
+    let reply = site.ask("127.0.0.1", "HEAD", "/ui/status", "").await;
+    assert_eq!((reply.status, reply.body.as_str()), (200, ""));
+}
+
+#[tokio::test]
+async fn every_page_is_there_and_says_what_browsers_may_do() {
+    let site = Site::start("http-access 127.0.0.1 monitor\n");
+    for path in [
+        "status",
+        "queues",
+        "queueDetail?queue=yahoo.com/vm1",
+        "domains",
+        "vmtas",
+        "jobs",
+        "cluster",
+        "tls",
+        "certificates",
+    ] {
+        let reply = site.get(&format!("/ui/{path}")).await;
+        assert_eq!(reply.status, 200, "{path}");
+        assert!(reply.body.starts_with("<!doctype html>"), "{path}: {}", reply.body);
+        for header in ["default-src 'none'", "nosniff", "no-referrer", "no-store", "text/html"] {
+            assert!(reply.head.contains(header), "{path}: no {header} in {}", reply.head);
+        }
+    }
+    let reply = site.get("/").await;
+    assert_eq!(reply.status, 307);
+    assert!(reply.head.contains("location: ui/status"), "{}", reply.head);
+    assert_eq!(site.get("/ui/queues?sort=up").await.status, 400);
+    assert_eq!(site.get("/getFile?file=../../etc/passwd").await.status, 404);
+}
+
+#[tokio::test]
+async fn programs_get_the_figures() {
+    let site = Site::start("http-access 127.0.0.1 monitor\nhttp-default-max-items 1\n");
+    let get = async |path: &str| -> Value {
+        let reply = site.get(path).await;
+        assert_eq!(reply.status, 200, "{}", reply.body);
+        serde_json::from_str(&reply.body).unwrap()
+    };
+    let status = get("/status?format=json").await;
+    assert_eq!(status["status"], "success");
+    assert_eq!(status["data"]["mta"]["fullHostName"], "mx.example.com");
+    assert_eq!(status["data"]["status"]["queue"]["smtp"]["rcp"], 3);
+
+    let queues = get("/queues?format=json").await;
+    assert_eq!(queues["data"]["queues"].as_array().unwrap().len(), 1);
+    assert_eq!((&queues["data"]["total"], &queues["data"]["totalRcp"]), (&json!(3), &json!(3)));
+    let queues = get("/queues?format=json&maxitems=0&sort=name").await;
+    assert_eq!(queues["data"]["queues"][2]["name"], "yahoo.com/{default}");
+
+    let wrong = site.get("/queues?format=json&queue=a%20b").await;
+    assert_eq!(wrong.status, 400);
+    assert_eq!(serde_json::from_str::<Value>(&wrong.body).unwrap()["status"], "fail");
+    let text = site.get("/jobs?format=xml").await.body;
+    assert!(text.contains("<job><id>job1</id>"), "{text}");
+}
+
+#[tokio::test]
+async fn a_hostile_queue_is_shown_by_its_name() {
+    let site = Site::start("http-access 127.0.0.1 monitor\n");
+    let page = site.get("/ui/queues?only=connected").await.body;
+    assert!(page.contains("&lt;b&gt;x/&quot;v</a>") && !page.contains("<b>"), "{page}");
+    let text = site.get("/queues?format=xml&only=connected").await.body;
+    assert!(text.contains("<name>&lt;b&gt;x/\"v</name>"), "{text}");
+}
+
+#[test]
+fn the_log_shows_no_part_of_a_token() {
+    let text = format!("{}{KEY}", "x".repeat(DATA_MAX - KEY.len() / 2));
+    assert_eq!(logged(text.as_bytes(), KEY).trim_start_matches('x'), "...");
+}
+
+/// The token that a page has for who may give commands.
+fn token(page: &str) -> Option<&str> {
+    page.split("name=\"CSRFToken\" value=\"").nth(1)?.split('"').next()
+}
+
+#[tokio::test]
+async fn commands_are_taken_from_who_may_give_them() {
+    let lines = "http-access 127.0.0.1 operator\nhttp-access 127.0.0.2 monitor\n";
+    let site = Site::start(&format!("{lines}http-api-key {KEY}\n"));
+    // A site whose name leads here could post a token to our address.
+    let by_other_name = "GET /ui/queueDetail?queue=x HTTP/1.1\r\nHost: evil.example\r\n\
+                         Connection: close\r\n\r\n";
+    let page = site.exchange("127.0.0.1", by_other_name).await.body;
+    assert_eq!(token(&page), Some(""));
+    let page = site.get("/ui/queueDetail?queue=yahoo.com/vm1").await.body;
+    let token = token(&page).filter(|token| !token.is_empty()).unwrap();
+    let for_readers = site.ask("127.0.0.2", "GET", "/ui/queueDetail?queue=x", "").await.body;
+    assert!(!for_readers.contains("CSRFToken"), "{for_readers}");
+
+    let key = format!("X-API-Key: {KEY}\r\n");
+    let (pause, with_token) = ("command=pause+queue+yahoo.com/vm1", format!("&CSRFToken={token}"));
+    for (from, host, proof, expected) in [
+        ("127.0.0.1", "127.0.0.1:1", "", "Load the page"),
+        ("127.0.0.1", "127.0.0.1:1", "&CSRFToken=x", "Load the page"),
+        // The page of a site whose name leads here.
+        ("127.0.0.1", "evil.example", with_token.as_str(), "Come by HTTPS"),
+        ("127.0.0.2", "127.0.0.1:1", with_token.as_str(), "level operator"),
+        ("127.0.0.3", "127.0.0.1:1", with_token.as_str(), "see http-access"),
+    ] {
+        let reply = site.post(from, host, "", &format!("{pause}{proof}")).await;
+        assert_eq!(reply.status, 403, "{from} {host} {proof}");
+        assert!(reply.body.contains(expected), "{}", reply.body);
+    }
+    assert_eq!(site.store.switches(), Switches::default());
+
+    let reply = site.post("127.0.0.1", "127.0.0.1:1", "", &format!("{pause}{with_token}")).await;
+    assert_eq!(reply.status, 200, "{}", reply.body);
+    assert_ne!(site.store.switches(), Switches::default());
+    let delete = "command=delete+--queue%3Dyahoo.com/vm1&format=json";
+    let reply = site.post("127.0.0.3", "any.example", &key, delete).await;
+    let answer: Value = serde_json::from_str(&reply.body).unwrap();
+    assert_eq!(
+        (&answer["status"], &answer["message"]),
+        (&json!("success"), &json!("1 recipient(s) deleted."))
+    );
+    let reply = site.post("127.0.0.3", "any.example", &key, "command=drain").await;
+    assert_eq!(reply.status, 400, "{}", reply.body);
+    assert_eq!(site.ask("127.0.0.1", "GET", "/command?command=x", "").await.status, 405);
+}

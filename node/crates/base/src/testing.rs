@@ -1,0 +1,3 @@
+//! Test support for other crates.
+
+pub mod instruction_budget;

@@ -1,0 +1,345 @@
+//! Connections from source addresses of other nodes.
+//!
+//! Owns what is known about where source addresses exist, the tunnels of this node's sessions
+//! through other nodes, and those of other nodes through this one. Knows nothing of SMTP: the
+//! session stays with the leader of the partition, with its policy, its TLS and its fences; only
+//! the TCP connection is made where the address is.
+//!
+//! - `presence`: which configured addresses exist here
+//! - `whereabouts`: which nodes have which addresses, and which nodes do not answer
+//! - `tunnel`, `service`, `relay`: the two ends; `window`: what may be under way between them
+
+mod address_map;
+mod admission;
+mod flow_control;
+mod local_addresses;
+mod relay;
+mod service;
+mod tunnel;
+mod wire;
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use convoy_base::id::NodeId;
+use convoy_config::Config;
+use convoy_delivery::route::egress::{Egress, NoTunnel, Places, Route, Tunnel};
+use convoy_proto::egress as proto;
+use convoy_proto::egress::egress_client::EgressClient;
+use convoy_proto::egress::egress_server::EgressServer;
+use convoy_state::api::{Meta, Peers};
+use convoy_state::meta::model::Cluster;
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, join_all};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::task::JoinHandle;
+
+use self::address_map::Whereabouts;
+use self::admission::Gate;
+pub use self::local_addresses::{Look, System, present};
+use self::relay::Bytecount;
+pub use self::service::Service;
+use self::tunnel::{Owner, Through};
+
+/// Tunnels that other nodes may have through this one.
+const TUNNELS_MAX: usize = 2048;
+/// How often addresses are looked for.
+const LOOK_EVERY: Duration = Duration::from_secs(30);
+/// Not more often than this, however many connections fail.
+const LOOK_PAUSE: Duration = Duration::from_secs(1);
+/// How often nodes with addresses are asked whether they are there: this node chooses members of
+/// pools for what it takes in, though it may have no connection through them.
+const SURVEY_EVERY: Duration = Duration::from_secs(5);
+/// How often nodes that do not answer are asked.
+const PROBE_EVERY: Duration = Duration::from_secs(1);
+/// How long their answer may take.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A leader that opens a call says at once what it wants.
+const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Tunnels of other nodes through this one, and of this one through others.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Figures {
+    /// Of other nodes: open now.
+    pub open: usize,
+    /// Opened since the start.
+    pub opened: u64,
+    /// Refused, or the server could not be reached.
+    pub refused: u64,
+    /// Bytes sent to servers.
+    pub bytes_out: u64,
+    /// Bytes received from servers.
+    pub bytes_in: u64,
+    /// Of this node through others: open now.
+    pub through_open: usize,
+    /// Opened since the start.
+    pub through_opened: u64,
+    /// Not opened: the node or the server could not be reached.
+    pub through_failed: u64,
+}
+
+#[derive(Debug, Default)]
+struct Counters {
+    opened: AtomicU64,
+    refused: AtomicU64,
+    bytes: Arc<Bytecount>,
+    through: Arc<Through>,
+}
+
+impl Counters {
+    fn opened(&self) {
+        self.opened.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn refused(&self) {
+        self.refused.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// What both sides and the task share.
+struct Shared {
+    me: NodeId,
+    config: Arc<ArcSwap<Config>>,
+    peers: Arc<dyn Peers>,
+    look: Arc<dyn Look>,
+    runtime: Handle,
+    whereabouts: Arc<Whereabouts>,
+    /// Rung when addresses are to be looked for.
+    bell: Notify,
+    present: watch::Sender<BTreeSet<IpAddr>>,
+    gate: Gate,
+    figures: Counters,
+}
+
+/// Source addresses of all nodes, and the tunnels to them.
+pub struct Tunnels {
+    shared: Arc<Shared>,
+    task: JoinHandle<()>,
+}
+
+impl Tunnels {
+    /// Begins to look for the addresses of this node, and to follow those of the others. Calls to
+    /// other nodes run on `runtime`.
+    #[must_use]
+    pub fn start(
+        config: Arc<ArcSwap<Config>>,
+        meta: &dyn Meta,
+        peers: Arc<dyn Peers>,
+        look: Arc<dyn Look>,
+        runtime: &Handle,
+    ) -> Self {
+        let whereabouts = Arc::new(Whereabouts::new(meta.me()));
+        let shared = Arc::new(Shared {
+            me: meta.me(),
+            config,
+            peers,
+            look,
+            runtime: runtime.clone(),
+            whereabouts,
+            bell: Notify::new(),
+            present: watch::Sender::default(),
+            gate: Gate::new(TUNNELS_MAX),
+            figures: Counters::default(),
+        });
+        let mut cluster = meta.cluster();
+        shared.whereabouts.set_cluster(Arc::clone(&cluster.borrow_and_update()));
+        let task = runtime.spawn(follow(Arc::clone(&shared), cluster));
+        Self { shared, task }
+    }
+
+    /// The server of tunnels from this node's addresses.
+    #[must_use]
+    pub fn server(&self) -> EgressServer<Service> {
+        EgressServer::new(Service { shared: Arc::clone(&self.shared) })
+    }
+
+    /// The configured source addresses that exist on this node; changes when one comes or goes.
+    #[must_use]
+    pub fn present(&self) -> watch::Receiver<BTreeSet<IpAddr>> {
+        self.shared.present.subscribe()
+    }
+
+    /// The configuration has changed: looks for its addresses now.
+    pub fn config_changed(&self) {
+        self.shared.bell.notify_one();
+    }
+
+    /// Can mail be sent from an address now, here or from another node?
+    #[must_use]
+    pub fn lives(&self, address: IpAddr) -> bool {
+        self.shared.whereabouts.places(address).is_somewhere()
+    }
+
+    /// Tunnels of other nodes through this one, and of this one through others.
+    #[must_use]
+    pub fn figures(&self) -> Figures {
+        let Counters { opened, refused, bytes, through } = &self.shared.figures;
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        Figures {
+            open: self.shared.gate.count(),
+            opened: read(opened),
+            refused: read(refused),
+            bytes_out: read(&bytes.to_server),
+            bytes_in: read(&bytes.from_server),
+            through_open: through.open.load(Ordering::Relaxed),
+            through_opened: read(&through.opened),
+            through_failed: read(&through.failed),
+        }
+    }
+
+    /// Opens no tunnels for others any more and waits for those that are open; after `grace` they
+    /// are ended.
+    pub async fn drain(&self, grace: Duration) {
+        self.shared.gate.drain(grace).await;
+    }
+}
+
+impl Drop for Tunnels {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Egress for Tunnels {
+    fn places(&self, source: IpAddr) -> Places {
+        self.shared.whereabouts.places(source)
+    }
+
+    fn connect(&self, node: NodeId, route: Route) -> BoxFuture<'static, Result<Tunnel, NoTunnel>> {
+        let shared = Arc::clone(&self.shared);
+        let (mut answer, answered) = oneshot::channel();
+        // The connection between the nodes belongs to the runtime, and not to the session's thread.
+        self.shared.runtime.spawn(async move {
+            tokio::select! {
+                opened = shared.open(node, route) => drop(answer.send(opened)),
+                () = answer.closed() => {}
+            }
+        });
+        async move {
+            answered.await.unwrap_or_else(|_| Err(NoTunnel::Node("this node stops".to_owned())))
+        }
+        .boxed()
+    }
+
+    fn missing(&self, source: IpAddr) -> bool {
+        if self.shared.whereabouts.is_alone() {
+            return false;
+        }
+        tracing::warn!("cannot send from {source}, which was there before");
+        self.shared.bell.notify_one();
+        true
+    }
+
+    fn changes(&self) -> watch::Receiver<u64> {
+        self.shared.whereabouts.changes()
+    }
+}
+
+impl Shared {
+    async fn open(&self, node: NodeId, route: Route) -> Result<Tunnel, NoTunnel> {
+        let opened = match self.peers.bulk(node).map_err(NoTunnel::Node) {
+            Ok(channel) => {
+                let whereabouts = Arc::clone(&self.whereabouts);
+                let through = Arc::clone(&self.figures.through);
+                Owner { node, channel, whereabouts, through }.open(self.me, route).await
+            }
+            Err(why) => Err(why),
+        };
+        if opened.is_err() {
+            self.figures.through.failed.fetch_add(1, Ordering::Relaxed);
+        }
+        opened
+    }
+
+    /// Looks which addresses exist here.
+    async fn look(self: &Arc<Self>) {
+        let shared = Arc::clone(self);
+        let looking = self.runtime.spawn_blocking(move || {
+            let before = shared.present.borrow().clone();
+            local_addresses::scan(shared.look.as_ref(), &shared.config.load(), &before)
+        });
+        let Ok(found) = looking.await else { return };
+        self.whereabouts.set_present(found.clone());
+        let is_alone = self.whereabouts.is_alone();
+        self.present.send_if_modified(|present| {
+            if !is_alone {
+                note_changes(present, &found);
+            }
+            let changed = *present != found;
+            *present = found;
+            changed
+        });
+    }
+
+    /// Asks nodes whether they are there.
+    async fn probe(&self, nodes: Vec<NodeId>) {
+        let asking = nodes.into_iter().map(|node| async move {
+            match self.answers(node).await {
+                true => self.whereabouts.came_up(node),
+                false => self.whereabouts.went_down(node),
+            }
+        });
+        join_all(asking).await;
+    }
+
+    /// A node that is slow once is not gone.
+    async fn answers(&self, node: NodeId) -> bool {
+        self.answers_once(node).await || self.answers_once(node).await
+    }
+
+    async fn answers_once(&self, node: NodeId) -> bool {
+        let Ok(channel) = self.peers.bulk(node) else { return false };
+        let mut client = EgressClient::new(channel);
+        let asked = client.probe(proto::ProbeRequest {});
+        matches!(tokio::time::timeout(PROBE_TIMEOUT, asked).await, Ok(Ok(_)))
+    }
+}
+
+fn note_changes(before: &BTreeSet<IpAddr>, now: &BTreeSet<IpAddr>) {
+    for address in now.difference(before) {
+        tracing::info!("source address {address} exists on this node");
+    }
+    for address in before.difference(now) {
+        tracing::warn!("source address {address} does not exist on this node any more");
+    }
+}
+
+/// Keeps up with the addresses of this node and of the others.
+async fn follow(shared: Arc<Shared>, mut cluster: watch::Receiver<Arc<Cluster>>) {
+    let mut tick = tokio::time::interval(LOOK_EVERY);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let first = tokio::time::Instant::now() + SURVEY_EVERY;
+    let mut survey = tokio::time::interval_at(first, SURVEY_EVERY);
+    survey.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        let someone_is_down = !shared.whereabouts.down().is_empty();
+        tokio::select! {
+            _ = tick.tick() => shared.look().await,
+            () = shared.bell.notified() => {
+                shared.look().await;
+                tokio::time::sleep(LOOK_PAUSE).await;
+            }
+            changed = cluster.changed() => match changed {
+                Ok(()) => {
+                    let now = Arc::clone(&cluster.borrow_and_update());
+                    shared.whereabouts.set_cluster(now);
+                }
+                // The queue has stopped.
+                Err(_) => return,
+            },
+            () = shared.whereabouts.alarm.notified() => {}
+            () = tokio::time::sleep(PROBE_EVERY), if someone_is_down => {
+                shared.probe(shared.whereabouts.down()).await;
+            }
+            _ = survey.tick() => shared.probe(shared.whereabouts.owners()).await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

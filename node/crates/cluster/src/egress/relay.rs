@@ -1,0 +1,241 @@
+//! The owner's end of a tunnel: a connection to the server, and the bytes between it and the call.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use convoy_base::clock::{Instant, monotonic};
+use convoy_delivery::route::connection::phrase;
+use convoy_proto::egress as proto;
+use convoy_proto::egress::frame::Frame as Kind;
+use parking_lot::Mutex;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
+use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::sync::{Notify, mpsc};
+use tonic::{Status, Streaming};
+
+use super::admission::Pass;
+use super::flow_control::{Allowance, Intake};
+use super::wire::frame;
+
+/// Bytes read from the server at once.
+const READ_BYTES: usize = 16 << 10;
+/// Frames of the leader that wait for the server; the window bounds their bytes.
+const FRAMES: usize = 1024;
+/// A tunnel on which nothing moves for this long is forgotten. Sessions have shorter limits.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1800);
+
+/// The way back to the leader.
+pub(super) type Outgoing = mpsc::Sender<Result<proto::Frame, Status>>;
+
+/// How a tunnel ended.
+#[derive(Debug)]
+pub(super) enum Over {
+    /// Both sides have ended in order.
+    Finished,
+    /// The leader is gone, in order after its end or not.
+    LeaderGone,
+    /// The server's connection broke.
+    Server(io::Error),
+    /// The leader does not keep to the rules.
+    Rules(&'static str),
+    /// Nothing moved.
+    Idle,
+    /// This node stops.
+    Stopping,
+}
+
+/// Bytes passed on.
+#[derive(Debug, Default)]
+pub(super) struct Bytecount {
+    pub(super) to_server: AtomicU64,
+    pub(super) from_server: AtomicU64,
+}
+
+/// What the parts of a relay share.
+struct Shared {
+    intake: Mutex<Intake>,
+    allowance: Mutex<Allowance>,
+    granted: Notify,
+    moved_at: Mutex<Instant>,
+    /// Writing has failed. The system tells a reset once, and then it looks like an orderly end.
+    is_broken: AtomicBool,
+    count: Arc<Bytecount>,
+}
+
+impl Shared {
+    fn moved(&self, counter: &AtomicU64, count: usize) {
+        counter.fetch_add(count as u64, Ordering::Relaxed);
+        *self.moved_at.lock() = monotonic();
+    }
+}
+
+/// Passes bytes on until one side is gone. After anything but an orderly end the connection is
+/// reset, so that the server does not take a part for the whole.
+pub(super) async fn relay(
+    mut stream: TcpStream,
+    mut incoming: Streaming<proto::Frame>,
+    outgoing: &Outgoing,
+    count: Arc<Bytecount>,
+    pass: &Pass,
+) -> Over {
+    let shared = Shared {
+        intake: Mutex::default(),
+        allowance: Mutex::default(),
+        granted: Notify::new(),
+        moved_at: Mutex::new(monotonic()),
+        is_broken: AtomicBool::new(false),
+        count,
+    };
+    let (kept, waiting) = mpsc::channel(FRAMES);
+    let (read, write) = stream.split();
+    let both = async {
+        // A connection that cannot be written to is still read; one that cannot be read is over.
+        let writing = async {
+            let wrote = to_server(&shared, write, waiting, outgoing).await;
+            shared.is_broken.store(wrote.is_err(), Ordering::Relaxed);
+            Ok(wrote)
+        };
+        let ((), wrote) = tokio::try_join!(from_server(&shared, read, outgoing), writing)?;
+        wrote
+    };
+    let mut has_ended = false;
+    let over = tokio::select! {
+        over = from_leader(&shared, &mut incoming, kept, &mut has_ended) => over,
+        passed = both => passed.map_or_else(Over::Server, |()| Over::Finished),
+        () = idled(&shared) => Over::Idle,
+        () = pass.ended() => Over::Stopping,
+        () = ask_to_leave(pass, outgoing) => Over::LeaderGone,
+    };
+    match &over {
+        Over::Finished => {}
+        Over::LeaderGone if has_ended => {}
+        Over::LeaderGone | Over::Server(_) | Over::Rules(_) | Over::Idle | Over::Stopping => {
+            // What the system still keeps must not reach the server after the leader is gone.
+            let _gone = stream.set_zero_linger();
+        }
+    }
+    drop(stream);
+    if let Over::Server(error) = &over {
+        let reset = proto::Reset { phrase: phrase(error) };
+        let _gone = outgoing.send(Ok(frame(Kind::Reset(reset)))).await;
+    }
+    over
+}
+
+/// Takes the leader's frames, always at once, so that the other calls of the connection go on.
+async fn from_leader(
+    shared: &Shared,
+    incoming: &mut Streaming<proto::Frame>,
+    kept: mpsc::Sender<Bytes>,
+    has_ended: &mut bool,
+) -> Over {
+    let mut kept = Some(kept);
+    loop {
+        let Ok(Some(proto::Frame { frame })) = incoming.message().await else {
+            return Over::LeaderGone;
+        };
+        match frame {
+            Some(Kind::Data(bytes)) => {
+                if shared.intake.lock().take(bytes.len()).is_err() {
+                    return Over::Rules("more bytes than there was room for");
+                }
+                let Some(kept) = &kept else { return Over::Rules("data after the end") };
+                // A connection that cannot be written to is read to its end; then all is over.
+                if let Err(mpsc::error::TrySendError::Full(_)) = kept.try_send(bytes) {
+                    return Over::Rules("too many small frames");
+                }
+            }
+            Some(Kind::Credit(count)) => {
+                if shared.allowance.lock().grant(count).is_err() {
+                    return Over::Rules("more room than there is");
+                }
+                shared.granted.notify_one();
+            }
+            Some(Kind::End(_)) => {
+                kept = None;
+                *has_ended = true;
+            }
+            Some(
+                Kind::Start(_)
+                | Kind::Connected(_)
+                | Kind::Failed(_)
+                | Kind::Reset(_)
+                | Kind::Leave(_),
+            ) => {
+                return Over::Rules("a frame out of place");
+            }
+            // Of a later version.
+            None => {}
+        }
+    }
+}
+
+/// Writes what is kept, and tells the leader that there is room again.
+async fn to_server(
+    shared: &Shared,
+    mut write: WriteHalf<'_>,
+    mut waiting: mpsc::Receiver<Bytes>,
+    outgoing: &Outgoing,
+) -> io::Result<()> {
+    while let Some(bytes) = waiting.recv().await {
+        write.write_all(&bytes).await?;
+        shared.moved(&shared.count.to_server, bytes.len());
+        let credit = shared.intake.lock().passed(bytes.len());
+        if let Some(credit) = credit {
+            // A leader that is gone is found out by reading its frames.
+            let _gone = outgoing.send(Ok(frame(Kind::Credit(credit)))).await;
+        }
+    }
+    write.shutdown().await
+}
+
+/// Reads what the server says, as far as the leader has room for it.
+async fn from_server(shared: &Shared, read: ReadHalf<'_>, outgoing: &Outgoing) -> io::Result<()> {
+    loop {
+        let most = shared.allowance.lock().most().min(READ_BYTES);
+        if most == 0 {
+            shared.granted.notified().await;
+            continue;
+        }
+        // Memory only once there is something to read.
+        read.readable().await?;
+        let mut buffer = BytesMut::zeroed(most);
+        let count = match read.try_read(&mut buffer) {
+            Ok(count) => count,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
+            Err(error) => return Err(error),
+        };
+        if count == 0 {
+            if !shared.is_broken.load(Ordering::Relaxed) {
+                let _gone = outgoing.send(Ok(frame(Kind::End(proto::End {})))).await;
+            }
+            return Ok(());
+        }
+        buffer.truncate(count);
+        shared.allowance.lock().spend(count);
+        shared.moved(&shared.count.from_server, count);
+        let _gone = outgoing.send(Ok(frame(Kind::Data(buffer.freeze())))).await;
+    }
+}
+
+/// Tells the leader once that this node is about to stop. Resolves when it is gone.
+async fn ask_to_leave(pass: &Pass, outgoing: &Outgoing) {
+    pass.draining().await;
+    let _gone = outgoing.send(Ok(frame(Kind::Leave(proto::Leave {})))).await;
+    outgoing.closed().await;
+}
+
+/// Resolves once nothing has moved for a long time.
+async fn idled(shared: &Shared) {
+    loop {
+        let until = *shared.moved_at.lock() + IDLE_TIMEOUT;
+        if until <= monotonic() {
+            return;
+        }
+        tokio::time::sleep_until(until.into()).await;
+    }
+}

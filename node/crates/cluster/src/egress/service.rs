@@ -1,0 +1,187 @@
+//! The owner's side: who may have a tunnel from which address, and its life.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use convoy_base::id::NodeId;
+use convoy_delivery::route::connection::{ConnectError, connect};
+use convoy_delivery::route::egress::Route;
+use convoy_proto::egress as proto;
+use convoy_proto::egress::egress_server;
+use convoy_proto::egress::failed::Reason;
+use convoy_proto::egress::frame::Frame as Kind;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::admission::{Pass, Shut};
+use super::relay::{self, Outgoing, Over};
+use super::wire::{self, failed, frame};
+use super::{FIRST_FRAME_TIMEOUT, Shared, local_addresses};
+
+/// Frames that wait for the connection between the nodes.
+const FRAMES: usize = 4;
+
+/// Serves tunnels from the source addresses of this node.
+#[derive(Clone)]
+pub struct Service {
+    pub(super) shared: Arc<Shared>,
+}
+
+#[tonic::async_trait]
+impl egress_server::Egress for Service {
+    type OpenStream = ReceiverStream<Result<proto::Frame, Status>>;
+
+    async fn open(
+        &self,
+        request: Request<Streaming<proto::Frame>>,
+    ) -> Result<Response<Self::OpenStream>, Status> {
+        let (outgoing, frames) = mpsc::channel(FRAMES);
+        let serving = serve(Arc::clone(&self.shared), request.into_inner(), outgoing);
+        tokio::spawn(serving);
+        Ok(Response::new(ReceiverStream::new(frames)))
+    }
+
+    async fn probe(
+        &self,
+        _: Request<proto::ProbeRequest>,
+    ) -> Result<Response<proto::ProbeReply>, Status> {
+        match self.shared.gate.is_draining() {
+            true => Err(Status::unavailable("about to stop")),
+            false => Ok(Response::new(proto::ProbeReply {})),
+        }
+    }
+}
+
+/// Why a tunnel is refused.
+struct Refusal(Reason, String);
+
+/// One tunnel from its first frame to its end.
+async fn serve(shared: Arc<Shared>, mut incoming: Streaming<proto::Frame>, outgoing: Outgoing) {
+    let first = tokio::time::timeout(FIRST_FRAME_TIMEOUT, incoming.message()).await;
+    let Ok(Ok(Some(proto::Frame { frame: Some(Kind::Start(start)) }))) = first else { return };
+    let refused = match admit(&shared, &start) {
+        Ok((leader, route, pass)) => {
+            let opened = open(&shared, leader, route, &mut incoming, &outgoing).await;
+            match opened {
+                Opened::Stream(stream) => {
+                    let passing = Passing { shared: &shared, leader, route, pass };
+                    passing.run(stream, incoming, &outgoing).await;
+                    return;
+                }
+                Opened::LeaderGone => return,
+                Opened::Refused(refusal) => refusal,
+            }
+        }
+        Err(refusal) => refusal,
+    };
+    shared.figures.refused();
+    let Refusal(reason, phrase) = refused;
+    if reason != Reason::Server {
+        tracing::warn!("a tunnel for n{} is refused: {phrase}", start.node_id);
+    }
+    let _gone = outgoing.send(Ok(failed(reason, phrase))).await;
+}
+
+/// May the leader have what it asks for?
+fn admit(shared: &Shared, start: &proto::Start) -> Result<(NodeId, Route, Pass), Refusal> {
+    let Some((leader, route)) = wire::asked(start) else {
+        return Err(Refusal(Reason::Request, "the request makes no sense".to_owned()));
+    };
+    let source = route.source;
+    if !local_addresses::configured(&shared.config.load()).contains(&source) {
+        let phrase = format!("no virtual MTA there has the source address {source}");
+        return Err(Refusal(Reason::Source, phrase));
+    }
+    if !shared.whereabouts.is_here(source) {
+        return Err(no_such_address(source));
+    }
+    let pass = shared.gate.enter().map_err(|shut| {
+        let reason = match shut {
+            Shut::Full => Reason::Busy,
+            Shut::Stopping => Reason::Stopping,
+        };
+        Refusal(reason, shut.to_string())
+    })?;
+    Ok((leader, route, pass))
+}
+
+fn no_such_address(source: IpAddr) -> Refusal {
+    Refusal(Reason::Source, format!("the address {source} does not exist there"))
+}
+
+enum Opened {
+    Stream(tokio::net::TcpStream),
+    LeaderGone,
+    Refused(Refusal),
+}
+
+/// Connects and tells the leader.
+async fn open(
+    shared: &Shared,
+    leader: NodeId,
+    route: Route,
+    incoming: &mut Streaming<proto::Frame>,
+    outgoing: &Outgoing,
+) -> Opened {
+    let Route { source, destination, timeout } = route;
+    let connected = tokio::select! {
+        connected = connect(destination, Some(source), timeout) => connected,
+        // A leader says nothing before it is answered.
+        _ = incoming.message() => return Opened::LeaderGone,
+    };
+    let stream = match connected {
+        Ok(stream) => stream,
+        Err(ConnectError::Server(phrase)) => {
+            return Opened::Refused(Refusal(Reason::Server, phrase));
+        }
+        Err(ConnectError::Source(phrase)) => {
+            tracing::warn!("{leader} wants to send from {source}: {phrase}");
+            shared.bell.notify_one();
+            return Opened::Refused(no_such_address(source));
+        }
+    };
+    let local = match stream.local_addr() {
+        Ok(local) => local.to_string(),
+        Err(error) => return Opened::Refused(Refusal(Reason::Server, error.to_string())),
+    };
+    let answer = frame(Kind::Connected(proto::Connected { local }));
+    match outgoing.send(Ok(answer)).await {
+        Ok(()) => Opened::Stream(stream),
+        Err(_) => Opened::LeaderGone,
+    }
+}
+
+/// A tunnel that is open.
+struct Passing<'a> {
+    shared: &'a Shared,
+    leader: NodeId,
+    route: Route,
+    pass: Pass,
+}
+
+impl Passing<'_> {
+    async fn run(
+        self,
+        stream: tokio::net::TcpStream,
+        incoming: Streaming<proto::Frame>,
+        outgoing: &Outgoing,
+    ) {
+        let Self { shared, leader, route: Route { source, destination, .. }, pass } = self;
+        shared.figures.opened();
+        tracing::debug!("tunnel for {leader} from {source} to {destination}");
+        let count = Arc::clone(&shared.figures.bytes);
+        let over = relay::relay(stream, incoming, outgoing, count, &pass).await;
+        match over {
+            Over::Finished | Over::LeaderGone | Over::Server(_) | Over::Stopping => {
+                tracing::debug!("tunnel for {leader} from {source} to {destination}: {over:?}");
+            }
+            Over::Rules(what) => {
+                tracing::error!("the tunnel of {leader} from {source} is cut: {what}");
+            }
+            Over::Idle => {
+                tracing::warn!("the tunnel of {leader} from {source} to {destination} was idle");
+            }
+        }
+    }
+}

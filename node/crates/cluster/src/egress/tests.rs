@@ -1,0 +1,446 @@
+use std::collections::{BTreeMap, HashSet};
+use std::io;
+use std::net::SocketAddr;
+
+use convoy_delivery::route::egress::Cut;
+use convoy_state::api::ReportError;
+use convoy_state::meta::model::{Change, Changed, Configuration, Member};
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Runtime;
+use tokio_stream::wrappers::TcpListenerStream;
+use tonic::transport::Server;
+
+use super::flow_control;
+use super::*;
+use crate::rpc::transport::{Dial, Io, Transport};
+
+const LEADER: NodeId = NodeId(1);
+const OWNER: NodeId = NodeId(3);
+/// The owner has this address, and the leader has not.
+const SOURCE: [u8; 4] = [127, 0, 0, 3];
+const CONFIG: &str = "host-name mta.example\n<virtual-mta v>\n\
+    smtp-source-host 127.0.0.2 two.example\n smtp-source-host 127.0.0.3 three.example\n\
+    smtp-source-host 127.0.0.4 four.example\n</virtual-mta>\n";
+
+/// Loopback has every address; a test says which of them exist on a node.
+struct Named(Mutex<HashSet<IpAddr>>);
+
+impl Look for Named {
+    fn has(&self, address: IpAddr) -> io::Result<bool> {
+        Ok(self.0.lock().contains(&address))
+    }
+}
+
+/// What a node is told of the cluster.
+struct Told(NodeId, watch::Receiver<Arc<Cluster>>);
+
+impl Meta for Told {
+    fn me(&self) -> NodeId {
+        self.0
+    }
+
+    fn cluster(&self) -> watch::Receiver<Arc<Cluster>> {
+        self.1.clone()
+    }
+
+    fn change(&self, _: Change) -> BoxFuture<'_, Result<Changed, ReportError>> {
+        std::future::ready(Ok(Changed::Refused)).boxed()
+    }
+
+    fn configuration(&self, _: u64) -> BoxFuture<'_, Option<Configuration>> {
+        std::future::ready(None).boxed()
+    }
+
+    fn leader(&self, _: convoy_base::id::GroupId) -> Option<NodeId> {
+        None
+    }
+}
+
+/// Connections between nodes in clear.
+struct Clear;
+
+impl Dial for Clear {
+    fn dial(&self, _: NodeId, address: String) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
+        async move { Ok(Box::new(TcpStream::connect(address).await?) as Box<dyn Io>) }.boxed()
+    }
+}
+
+/// A node with threads of its own, so that it can die.
+struct Node {
+    tunnels: Arc<Tunnels>,
+    look: Arc<Named>,
+    address: String,
+    runtime: Option<Runtime>,
+}
+
+impl Node {
+    fn start(
+        id: NodeId,
+        cluster: &watch::Sender<Arc<Cluster>>,
+        peers: Arc<dyn Peers>,
+        addresses: &[[u8; 4]],
+        listen: &str,
+    ) -> Self {
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .unwrap();
+        let present = addresses.iter().copied().map(IpAddr::from).collect();
+        let look = Arc::new(Named(Mutex::new(present)));
+        let config = Arc::new(ArcSwap::from_pointee(Config::from_text(CONFIG).unwrap()));
+        let meta = Told(id, cluster.subscribe());
+        let (seen, handle) = (Arc::clone(&look), runtime.handle());
+        let tunnels = Arc::new(Tunnels::start(config, &meta, peers, seen, handle));
+        let inside = runtime.enter();
+        let listener = std::net::TcpListener::bind(listen).unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let listener = TcpListener::from_std(listener).unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let server = Server::builder().add_service(tunnels.server());
+        runtime.spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+        drop(inside);
+        Self { tunnels, look, address, runtime: Some(runtime) }
+    }
+
+    /// Ends without a word.
+    fn die(&mut self) {
+        self.runtime.take().unwrap().shutdown_background();
+    }
+
+    /// Waits until the node has looked for its addresses.
+    async fn has_looked(&self) {
+        let mut present = self.tunnels.present();
+        present.wait_for(|present| !present.is_empty()).await.unwrap();
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// A leader and an owner.
+struct Site {
+    leader: Node,
+    owner: Node,
+    cluster: watch::Sender<Arc<Cluster>>,
+    transport: Arc<Transport>,
+}
+
+fn members(owned: &[[u8; 4]]) -> Arc<Cluster> {
+    let member = |addresses: &[[u8; 4]]| Member {
+        egress_addresses: addresses.iter().copied().map(IpAddr::from).collect(),
+        ..Member::default()
+    };
+    let members = [(LEADER, member(&[[127, 0, 0, 2]])), (OWNER, member(owned))];
+    Arc::new(Cluster { members: members.into(), ..Cluster::default() })
+}
+
+impl Site {
+    async fn start() -> Self {
+        let cluster = watch::Sender::new(members(&[SOURCE]));
+        let transport = Transport::new(Arc::new(Clear));
+        let nobody = Transport::new(Arc::new(Clear));
+        let owner = Node::start(OWNER, &cluster, nobody, &[SOURCE], "127.0.0.1:0");
+        let addresses = BTreeMap::from([(OWNER, owner.address.clone())]);
+        transport.learn(&addresses);
+        let peers: Arc<dyn Peers> = transport.clone();
+        let leader = Node::start(LEADER, &cluster, peers, &[[127, 0, 0, 2]], "127.0.0.1:0");
+        leader.has_looked().await;
+        owner.has_looked().await;
+        Self { leader, owner, cluster, transport }
+    }
+
+    async fn connect(&self, destination: SocketAddr) -> Result<Tunnel, NoTunnel> {
+        self.connect_from(SOURCE, destination).await
+    }
+
+    async fn connect_from(
+        &self,
+        source: [u8; 4],
+        destination: SocketAddr,
+    ) -> Result<Tunnel, NoTunnel> {
+        let timeout = Duration::from_secs(5);
+        let route = Route { source: source.into(), destination, timeout };
+        self.leader.tunnels.connect(OWNER, route).await
+    }
+
+    /// A tunnel, and the server's end of its connection.
+    async fn pair(&self) -> (Tunnel, TcpStream) {
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (tunnel, accepted) =
+            tokio::join!(self.connect(server.local_addr().unwrap()), server.accept());
+        (tunnel.unwrap(), accepted.unwrap().0)
+    }
+}
+
+/// Fails a test that hangs.
+async fn soon<T>(what: impl Future<Output = T>) -> T {
+    tokio::time::timeout(Duration::from_secs(20), what).await.expect("it takes too long")
+}
+
+fn is_cut(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<Cut>())
+}
+
+fn pattern(count: usize) -> Vec<u8> {
+    (0..count).map(|n| (n % 251) as u8).collect()
+}
+
+#[tokio::test]
+async fn bytes_go_both_ways_from_the_address_of_the_owner() {
+    let site = Site::start().await;
+    let places = site.leader.tunnels.places(SOURCE.into());
+    assert_eq!(places, Places { nodes: vec![OWNER], ..Places::default() });
+    let (mut tunnel, mut server) = site.pair().await;
+    assert_eq!(tunnel.local, server.peer_addr().unwrap());
+    assert_eq!(tunnel.local.ip(), IpAddr::from(SOURCE));
+    server.write_all(b"220 ready\r\n").await.unwrap();
+    let mut heard = [0; 11];
+    soon(tunnel.stream.read_exact(&mut heard)).await.unwrap();
+    assert_eq!(&heard, b"220 ready\r\n");
+    // Half a connection ends; the other one goes on.
+    tunnel.stream.write_all(b"last words").await.unwrap();
+    tunnel.stream.shutdown().await.unwrap();
+    let mut words = String::new();
+    soon(server.read_to_string(&mut words)).await.unwrap();
+    assert_eq!(words, "last words");
+    assert!(tunnel.stream.write(b"more").await.is_err());
+    server.write_all(b"and mine").await.unwrap();
+    drop(server);
+    let mut words = String::new();
+    soon(tunnel.stream.read_to_string(&mut words)).await.unwrap();
+    assert_eq!(words, "and mine");
+    let figures = site.owner.tunnels.figures();
+    assert_eq!((figures.opened, figures.refused), (1, 0));
+    assert_eq!((figures.bytes_out, figures.bytes_in), (10, 19));
+}
+
+#[tokio::test]
+async fn a_tunnel_begins_only_at_configured_addresses_that_exist() {
+    let site = Site::start().await;
+    let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = server.local_addr().unwrap();
+    let refused = |error: NoTunnel| match error {
+        NoTunnel::Node(phrase) => phrase,
+        NoTunnel::Server(phrase) => panic!("the server is not to blame: {phrase}"),
+    };
+    let absent = refused(site.connect_from([127, 0, 0, 4], address).await.err().unwrap());
+    assert_eq!(absent, "the address 127.0.0.4 does not exist there");
+    let foreign = refused(site.connect_from([127, 0, 0, 9], address).await.err().unwrap());
+    assert_eq!(foreign, "no virtual MTA there has the source address 127.0.0.9");
+    drop(server);
+    let nobody = site.connect(address).await.err().unwrap();
+    assert_eq!(nobody, NoTunnel::Server("connection refused".to_owned()));
+    let unknown = site.leader.tunnels.connect(
+        NodeId(9),
+        Route { source: SOURCE.into(), destination: address, timeout: Duration::from_secs(1) },
+    );
+    assert_eq!(unknown.await.err().unwrap(), NoTunnel::Node("n9 is not known".to_owned()));
+    assert_eq!(site.owner.tunnels.figures().refused, 3);
+    assert!(site.leader.tunnels.lives(SOURCE.into()), "the owner itself is well");
+}
+
+/// Writes until nothing more is taken for a while; gives how much was.
+async fn fill(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> usize {
+    let mut written = 0;
+    let pause = Duration::from_millis(300);
+    while let Ok(count) = tokio::time::timeout(pause, stream.write(&bytes[written..])).await {
+        written += count.unwrap();
+        assert!(written < bytes.len(), "nothing holds it back");
+    }
+    written
+}
+
+#[tokio::test]
+async fn a_slow_server_holds_back_its_own_tunnel_and_no_other() {
+    let site = Site::start().await;
+    let body = pattern(5 << 20);
+    let mut stalled = Vec::new();
+    // Together they keep more than the windows of the connection between the nodes.
+    for _ in 0..12 {
+        stalled.push(site.pair().await);
+    }
+    let mut written = Vec::new();
+    for (tunnel, _) in &mut stalled {
+        written.push(fill(&mut tunnel.stream, &body).await);
+    }
+    let passed_on = site.owner.tunnels.figures().bytes_out;
+    let under_way = written.iter().sum::<usize>() as u64 - passed_on;
+    assert!(under_way <= 12 * u64::from(flow_control::WINDOW), "{under_way}");
+    let (mut tunnel, mut server) = site.pair().await;
+    tunnel.stream.write_all(b"quick").await.unwrap();
+    let mut heard = [0; 5];
+    soon(server.read_exact(&mut heard)).await.unwrap();
+    let ((tunnel, mut server), written) = (stalled.remove(0), written.remove(0));
+    let mut stream = tunnel.stream;
+    let sending = async {
+        stream.write_all(&body[written..]).await.unwrap();
+        stream.shutdown().await.unwrap();
+    };
+    let mut received = Vec::new();
+    let receiving = server.read_to_end(&mut received);
+    let ((), count) = soon(async { tokio::join!(sending, receiving) }).await;
+    assert_eq!(count.unwrap(), body.len());
+    assert!(received == body, "the body is not what it was");
+}
+
+#[tokio::test]
+async fn a_leader_that_does_not_read_holds_the_server_back() {
+    let site = Site::start().await;
+    let (mut tunnel, mut server) = site.pair().await;
+    let told = pattern(32 << 20);
+    let written = fill(&mut server, &told).await;
+    assert_eq!(site.owner.tunnels.figures().bytes_in, u64::from(flow_control::WINDOW));
+    let rest = told[written..].to_vec();
+    let telling = tokio::spawn(async move { server.write_all(&rest).await });
+    let mut heard = Vec::new();
+    soon(tunnel.stream.read_to_end(&mut heard)).await.unwrap();
+    assert!(heard == told, "the text is not what it was");
+    telling.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_reset_of_the_server_is_told_and_is_no_fault_of_the_way() {
+    let site = Site::start().await;
+    // The owner hears of it by writing or by reading.
+    for has_heard in [false, true] {
+        let (mut tunnel, mut server) = site.pair().await;
+        tunnel.stream.write_all(b"QUIT\r\n").await.unwrap();
+        if has_heard {
+            soon(server.read_exact(&mut [0; 6])).await.unwrap();
+        }
+        server.set_zero_linger().unwrap();
+        drop(server);
+        let error = soon(tunnel.stream.read(&mut [0; 10])).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
+        assert!(!is_cut(&error));
+        assert!(site.leader.tunnels.lives(SOURCE.into()));
+    }
+}
+
+#[tokio::test]
+async fn the_connection_is_reset_when_the_leader_dies_or_lets_go() {
+    let mut site = Site::start().await;
+    let (mut tunnel, mut server) = site.pair().await;
+    tunnel.stream.write_all(b"DATA\r\n").await.unwrap();
+    let mut heard = [0; 6];
+    soon(server.read_exact(&mut heard)).await.unwrap();
+    drop(tunnel);
+    let end = soon(server.read(&mut heard)).await.unwrap_err();
+    assert_eq!(end.kind(), io::ErrorKind::ConnectionReset);
+    let (_tunnel, mut server) = site.pair().await;
+    site.leader.die();
+    let end = soon(server.read(&mut heard)).await.unwrap_err();
+    assert_eq!(end.kind(), io::ErrorKind::ConnectionReset);
+}
+
+#[tokio::test]
+async fn a_dead_owner_cuts_its_tunnels_and_is_used_again_when_it_is_back() {
+    let mut site = Site::start().await;
+    let mut changes = site.leader.tunnels.changes();
+    let (mut tunnel, server) = site.pair().await;
+    site.owner.die();
+    let error = soon(tunnel.stream.read(&mut [0; 10])).await.unwrap_err();
+    drop(server);
+    assert!(is_cut(&error), "{error}");
+    assert!(error.to_string().starts_with("the way by n3 broke"), "{error}");
+    let places = site.leader.tunnels.places(SOURCE.into());
+    assert_eq!(places, Places { had: Some(OWNER), ..Places::default() });
+    let gone = site.connect(([127, 0, 0, 1], 9).into()).await.err().unwrap();
+    assert!(matches!(gone, NoTunnel::Node(_)), "{gone}");
+    changes.borrow_and_update();
+    let nobody = Transport::new(Arc::new(Clear));
+    let again = Node::start(OWNER, &site.cluster, nobody, &[SOURCE], "127.0.0.1:0");
+    site.transport.learn(&BTreeMap::from([(OWNER, again.address.clone())]));
+    site.owner = again;
+    soon(changes.changed()).await.unwrap();
+    assert!(site.leader.tunnels.lives(SOURCE.into()));
+    site.owner.has_looked().await;
+    let (_tunnel, server) = site.pair().await;
+    assert_eq!(server.peer_addr().unwrap().ip(), IpAddr::from(SOURCE));
+}
+
+#[tokio::test]
+async fn an_address_that_moves_is_followed() {
+    let site = Site::start().await;
+    let mut changes = site.leader.tunnels.changes();
+    assert!(!site.leader.tunnels.lives([127, 0, 0, 4].into()));
+    changes.borrow_and_update();
+    site.cluster.send_replace(members(&[SOURCE, [127, 0, 0, 4]]));
+    soon(changes.changed()).await.unwrap();
+    assert!(site.leader.tunnels.lives([127, 0, 0, 4].into()));
+    site.cluster.send_replace(members(&[[127, 0, 0, 4]]));
+    site.leader.look.0.lock().insert(SOURCE.into());
+    site.leader.tunnels.config_changed();
+    let mut present = site.leader.tunnels.present();
+    soon(present.wait_for(|present| present.contains(&SOURCE.into()))).await.unwrap();
+    assert!(site.leader.tunnels.places(SOURCE.into()).here);
+    site.leader.look.0.lock().clear();
+    assert!(site.leader.tunnels.missing(SOURCE.into()), "others may have one");
+    soon(present.wait_for(|present| present.is_empty())).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_drained_owner_refuses_new_tunnels_and_asks_the_old_ones_to_leave() {
+    let site = Site::start().await;
+    let (mut tunnel, _server) = site.pair().await;
+    let draining = site.owner.tunnels.drain(Duration::from_millis(200));
+    assert!(!*tunnel.leaving.borrow());
+    let trying = async {
+        while site.connect(([127, 0, 0, 1], 9).into()).await.err().unwrap()
+            != NoTunnel::Node("it is about to stop".to_owned())
+        {}
+        // The old one still works.
+        tunnel.stream.write_all(b"QUIT\r\n").await.unwrap();
+        let end = tunnel.stream.read(&mut [0; 9]).await;
+        (*tunnel.leaving.borrow(), end.unwrap_err())
+    };
+    let ((), (was_asked, end)) = soon(async { tokio::join!(draining, trying) }).await;
+    assert!(was_asked, "to end by itself");
+    assert!(is_cut(&end), "{end}");
+}
+
+#[tokio::test]
+async fn tls_goes_through_a_tunnel() {
+    let site = Site::start().await;
+    let key = rcgen::generate_simple_self_signed(vec!["mx.example".to_owned()]).unwrap();
+    let certificate = key.cert.der().clone();
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let private = rustls_pki_types::PrivateKeyDer::try_from(key.signing_key.serialize_der());
+    let server_config = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate.clone()], private.unwrap())
+        .unwrap();
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(certificate).unwrap();
+    let client_config = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let (tunnel, server) = site.pair().await;
+    let accepting = tokio_rustls::TlsAcceptor::from(Arc::new(server_config)).accept(server);
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(client_config));
+    let connecting = connector.connect("mx.example".try_into().unwrap(), tunnel.stream);
+    let (accepted, connected) = soon(async { tokio::join!(accepting, connecting) }).await;
+    let (mut server, mut client) = (accepted.unwrap(), connected.unwrap());
+    let body = pattern(1 << 20);
+    let sending = async {
+        client.write_all(&body).await.unwrap();
+        client.shutdown().await.unwrap();
+    };
+    let mut received = Vec::new();
+    let ((), count) =
+        soon(async { tokio::join!(sending, server.read_to_end(&mut received)) }).await;
+    assert_eq!(count.unwrap(), body.len());
+    assert!(received == body, "the body is not what it was");
+}

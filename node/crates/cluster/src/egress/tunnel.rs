@@ -1,0 +1,327 @@
+//! The leader's end of a tunnel: a byte stream over the frames of one call.
+
+use std::collections::VecDeque;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes};
+use convoy_base::id::NodeId;
+use convoy_delivery::route::egress::{Cut, NoTunnel, Route, Tunnel};
+use convoy_proto::egress as proto;
+use convoy_proto::egress::egress_client::EgressClient;
+use convoy_proto::egress::frame::Frame as Kind;
+use futures_util::Stream as _;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::{mpsc, watch};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::PollSender;
+use tonic::transport::Channel;
+use tonic::{Status, Streaming};
+
+use super::address_map::Whereabouts;
+use super::flow_control::{Allowance, Intake};
+use super::wire::{self, frame};
+
+/// A node that takes longer to answer a call is taken to be gone.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The owner keeps to the time limit of the connection; its answer may take this much longer.
+const MARGIN: Duration = Duration::from_secs(2);
+/// Frames that wait for the connection between the nodes.
+const FRAMES: usize = 4;
+
+/// The way to an owner.
+pub(super) struct Owner {
+    pub(super) node: NodeId,
+    pub(super) channel: Channel,
+    pub(super) whereabouts: Arc<Whereabouts>,
+    pub(super) through: Arc<Through>,
+}
+
+/// Counts tunnels of this node through others.
+#[derive(Debug, Default)]
+pub(super) struct Through {
+    pub(super) open: AtomicUsize,
+    pub(super) opened: AtomicU64,
+    pub(super) failed: AtomicU64,
+}
+
+impl Owner {
+    /// Opens a tunnel for `leader`.
+    pub(super) async fn open(self, leader: NodeId, route: Route) -> Result<Tunnel, NoTunnel> {
+        let (outgoing, frames) = mpsc::channel(FRAMES);
+        let first = outgoing.try_send(frame(Kind::Start(wire::start(leader, route))));
+        first.map_err(|_| NoTunnel::Node("no room for a frame".to_owned()))?;
+        let mut client = EgressClient::new(self.channel.clone());
+        let calling = client.open(ReceiverStream::new(frames));
+        let mut incoming = match tokio::time::timeout(ANSWER_TIMEOUT, calling).await {
+            Ok(Ok(response)) => response.into_inner(),
+            Ok(Err(status)) => return Err(self.gone(status.message())),
+            Err(_) => return Err(self.gone("it does not answer")),
+        };
+        let wait = route.timeout.saturating_add(MARGIN);
+        let answer = match tokio::time::timeout(wait, incoming.message()).await {
+            Ok(Ok(Some(proto::Frame { frame: Some(answer) }))) => answer,
+            Ok(Ok(_)) => return Err(self.gone("it ended the call")),
+            Ok(Err(status)) => return Err(self.gone(status.message())),
+            Err(_) => return Err(self.gone("it does not answer")),
+        };
+        if wire::is_stopping(&answer) {
+            return Err(self.gone("it is about to stop"));
+        }
+        let local = wire::answer(answer)?;
+        let end = End::new(incoming, PollSender::new(outgoing), self);
+        end.owner.through.open.fetch_add(1, Ordering::Relaxed);
+        end.owner.through.opened.fetch_add(1, Ordering::Relaxed);
+        let leaving = end.leaving.subscribe();
+        Ok(Tunnel { local, stream: Box::new(end), leaving })
+    }
+
+    /// The node itself is the trouble.
+    fn gone(&self, why: &str) -> NoTunnel {
+        self.whereabouts.went_down(self.node);
+        NoTunnel::Node(why.to_owned())
+    }
+}
+
+/// How the owner's side stands.
+enum Far {
+    /// More may come.
+    Open,
+    /// The server has ended its side in order.
+    Ended,
+    /// The server, or the way to it, is gone.
+    Broken(Broken),
+}
+
+#[derive(Clone)]
+enum Broken {
+    Server(String),
+    Way(String),
+}
+
+impl Broken {
+    fn error(&self) -> io::Error {
+        match self {
+            Self::Server(phrase) => io::Error::new(io::ErrorKind::ConnectionReset, phrase.clone()),
+            Self::Way(why) => Cut(why.clone()).into(),
+        }
+    }
+}
+
+impl Drop for End {
+    fn drop(&mut self) {
+        self.owner.through.open.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The byte stream.
+struct End {
+    incoming: Streaming<proto::Frame>,
+    outgoing: PollSender<proto::Frame>,
+    owner: Owner,
+    far: Far,
+    received: VecDeque<Bytes>,
+    intake: Intake,
+    /// To be told to the owner.
+    credit: u32,
+    allowance: Allowance,
+    has_ended: bool,
+    leaving: watch::Sender<bool>,
+    /// Who waits for frames; one of the two may have been woken in the other's place.
+    reader: Option<Waker>,
+    writer: Option<Waker>,
+}
+
+impl End {
+    fn new(
+        incoming: Streaming<proto::Frame>,
+        outgoing: PollSender<proto::Frame>,
+        owner: Owner,
+    ) -> Self {
+        Self {
+            incoming,
+            outgoing,
+            owner,
+            far: Far::Open,
+            received: VecDeque::new(),
+            intake: Intake::default(),
+            credit: 0,
+            allowance: Allowance::default(),
+            has_ended: false,
+            leaving: watch::Sender::new(false),
+            reader: None,
+            writer: None,
+        }
+    }
+
+    /// Takes the next frame. Not to be called once the far side has ended its call.
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let next = ready!(Pin::new(&mut self.incoming).poll_next(cx));
+        match next {
+            Some(Ok(proto::Frame { frame })) => self.take(frame),
+            Some(Err(status)) => self.lost(&status),
+            None => self.lost(&Status::unavailable("the node ended the tunnel")),
+        }
+        for waker in [self.reader.take(), self.writer.take()].into_iter().flatten() {
+            waker.wake();
+        }
+        Poll::Ready(())
+    }
+
+    fn take(&mut self, frame: Option<Kind>) {
+        let kept = match frame {
+            Some(Kind::Data(bytes)) => {
+                let kept = self.intake.take(bytes.len());
+                if kept.is_ok() && !bytes.is_empty() {
+                    self.received.push_back(bytes);
+                }
+                kept
+            }
+            Some(Kind::Credit(count)) => self.allowance.grant(count),
+            Some(Kind::End(_)) => {
+                self.far = Far::Ended;
+                Ok(())
+            }
+            Some(Kind::Reset(proto::Reset { phrase })) => {
+                self.far = Far::Broken(Broken::Server(phrase));
+                Ok(())
+            }
+            Some(Kind::Leave(_)) => {
+                self.owner.whereabouts.went_down(self.owner.node);
+                self.leaving.send_replace(true);
+                Ok(())
+            }
+            // Of a later version, or out of place.
+            Some(Kind::Start(_) | Kind::Connected(_) | Kind::Failed(_)) | None => Ok(()),
+        };
+        if let Err(overrun) = kept {
+            self.far = Far::Broken(Broken::Way(format!("{} sent {overrun}", self.owner.node)));
+        }
+    }
+
+    /// The call is over. After the server's end this is in order.
+    fn lost(&mut self, status: &Status) {
+        let way = |node, why| Far::Broken(Broken::Way(format!("the way by {node} broke: {why}")));
+        match &self.far {
+            Far::Open => {
+                self.owner.whereabouts.went_down(self.owner.node);
+                self.far = way(self.owner.node, status.message());
+            }
+            Far::Ended => self.far = Far::Broken(Broken::Server("connection closed".to_owned())),
+            Far::Broken(_) => {}
+        }
+    }
+
+    /// Gives room back to the owner, as soon as the call takes it.
+    fn poll_credit(&mut self, cx: &mut Context<'_>) {
+        if self.credit > 0
+            && let Poll::Ready(Ok(())) = self.outgoing.poll_reserve(cx)
+        {
+            let credit = std::mem::take(&mut self.credit);
+            // A call that is over is found out by reading.
+            drop(self.outgoing.send_item(frame(Kind::Credit(credit))));
+        }
+    }
+
+    /// Gives bytes that have come; false when there are none.
+    fn give(&mut self, buffer: &mut ReadBuf<'_>) -> bool {
+        let Some(bytes) = self.received.front_mut() else { return false };
+        let count = bytes.len().min(buffer.remaining());
+        buffer.put_slice(&bytes[..count]);
+        bytes.advance(count);
+        if bytes.is_empty() {
+            self.received.pop_front();
+        }
+        self.credit += self.intake.passed(count).unwrap_or(0);
+        true
+    }
+
+    /// Room in the call for one frame.
+    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let room = ready!(self.outgoing.poll_reserve(cx));
+        Poll::Ready(room.map_err(|_| match &self.far {
+            Far::Broken(broken) => broken.error(),
+            Far::Open | Far::Ended => Cut(format!("the way by {} broke", self.owner.node)).into(),
+        }))
+    }
+
+    fn send(&mut self, kind: Kind) -> io::Result<()> {
+        let sent = self.outgoing.send_item(frame(kind));
+        sent.map_err(|_| Cut(format!("the way by {} broke", self.owner.node)).into())
+    }
+}
+
+impl AsyncRead for End {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        loop {
+            this.poll_credit(cx);
+            if this.give(buffer) {
+                this.poll_credit(cx);
+                return Poll::Ready(Ok(()));
+            }
+            match &this.far {
+                Far::Open => {}
+                Far::Ended => return Poll::Ready(Ok(())),
+                Far::Broken(broken) => return Poll::Ready(Err(broken.error())),
+            }
+            if this.poll_frame(cx).is_pending() {
+                this.reader = Some(cx.waker().clone());
+                return Poll::Pending;
+            }
+        }
+    }
+}
+
+impl AsyncWrite for End {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        if this.has_ended {
+            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
+        }
+        loop {
+            if let Far::Broken(broken) = &this.far {
+                return Poll::Ready(Err(broken.error()));
+            }
+            if this.allowance.most() > 0 || bytes.is_empty() {
+                break;
+            }
+            if this.poll_frame(cx).is_pending() {
+                this.writer = Some(cx.waker().clone());
+                return Poll::Pending;
+            }
+        }
+        ready!(this.poll_room(cx))?;
+        let count = bytes.len().min(this.allowance.most());
+        this.send(Kind::Data(Bytes::copy_from_slice(&bytes[..count])))?;
+        this.allowance.spend(count);
+        Poll::Ready(Ok(count))
+    }
+
+    /// Frames go out by themselves.
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        if !this.has_ended {
+            ready!(this.poll_room(cx))?;
+            this.send(Kind::End(proto::End {}))?;
+            this.has_ended = true;
+        }
+        Poll::Ready(Ok(()))
+    }
+}

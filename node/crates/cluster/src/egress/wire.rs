@@ -1,0 +1,137 @@
+//! Frames to values and back.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use bytes::Bytes;
+use convoy_base::id::NodeId;
+use convoy_delivery::route::egress::{NoTunnel, Route};
+use convoy_proto::egress as proto;
+use convoy_proto::egress::failed::Reason;
+use convoy_proto::egress::frame::Frame as Kind;
+
+/// A server may be given this long to accept a connection.
+const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(600);
+
+pub(super) fn frame(kind: Kind) -> proto::Frame {
+    proto::Frame { frame: Some(kind) }
+}
+
+pub(super) fn failed(reason: Reason, phrase: impl Into<String>) -> proto::Frame {
+    frame(Kind::Failed(proto::Failed { reason: reason.into(), phrase: phrase.into() }))
+}
+
+pub(super) fn start(leader: NodeId, route: Route) -> proto::Start {
+    let timeout = route.timeout.min(CONNECT_TIMEOUT_MAX);
+    proto::Start {
+        node_id: leader.0,
+        source: octets(route.source),
+        destination: octets(route.destination.ip()),
+        port: u32::from(route.destination.port()),
+        connect_timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
+    }
+}
+
+/// Who asks, and for what; none when it makes no sense.
+pub(super) fn asked(start: &proto::Start) -> Option<(NodeId, Route)> {
+    let source = address(&start.source)?;
+    let destination = address(&start.destination)?;
+    let port = u16::try_from(start.port).ok().filter(|port| *port > 0)?;
+    if source.is_ipv4() != destination.is_ipv4() {
+        return None;
+    }
+    let timeout = Duration::from_millis(start.connect_timeout_ms).min(CONNECT_TIMEOUT_MAX);
+    let destination = SocketAddr::new(destination, port);
+    Some((NodeId(start.node_id), Route { source, destination, timeout }))
+}
+
+/// Does the owner open no tunnels any more?
+pub(super) fn is_stopping(answer: &Kind) -> bool {
+    matches!(answer, Kind::Failed(failed) if failed.reason() == Reason::Stopping)
+}
+
+/// The owner's answer to `start`: the address of the connection, or why there is none.
+pub(super) fn answer(kind: Kind) -> Result<SocketAddr, NoTunnel> {
+    let nonsense = || NoTunnel::Node("its answer makes no sense".to_owned());
+    match kind {
+        Kind::Connected(proto::Connected { local }) => local.parse().map_err(|_| nonsense()),
+        Kind::Failed(failed) => match failed.reason() {
+            Reason::Server => Err(NoTunnel::Server(failed.phrase)),
+            Reason::Source
+            | Reason::Busy
+            | Reason::Stopping
+            | Reason::Request
+            | Reason::Unspecified => Err(NoTunnel::Node(failed.phrase)),
+        },
+        Kind::Start(_)
+        | Kind::Data(_)
+        | Kind::Credit(_)
+        | Kind::End(_)
+        | Kind::Reset(_)
+        | Kind::Leave(_) => Err(nonsense()),
+    }
+}
+
+fn octets(address: IpAddr) -> Bytes {
+    match address {
+        IpAddr::V4(address) => address.octets().to_vec().into(),
+        IpAddr::V6(address) => address.octets().to_vec().into(),
+    }
+}
+
+fn address(octets: &[u8]) -> Option<IpAddr> {
+    if let Ok(four) = <[u8; 4]>::try_from(octets) {
+        return Some(four.into());
+    }
+    <[u8; 16]>::try_from(octets).ok().map(Into::into)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_survives_the_way() {
+        for (source, destination) in [("10.0.0.7", "192.0.2.1:25"), ("::1", "[2001:db8::1]:587")] {
+            let route = Route {
+                source: source.parse().unwrap(),
+                destination: destination.parse().unwrap(),
+                timeout: Duration::from_secs(120),
+            };
+            assert_eq!(asked(&start(NodeId(3), route)), Some((NodeId(3), route)));
+        }
+    }
+
+    #[test]
+    fn requests_that_make_no_sense_are_seen() {
+        let route = Route {
+            source: IpAddr::from([10, 0, 0, 7]),
+            destination: SocketAddr::from(([192, 0, 2, 1], 25)),
+            timeout: Duration::MAX,
+        };
+        let good = start(NodeId(1), route);
+        assert_eq!(asked(&good).unwrap().1.timeout, CONNECT_TIMEOUT_MAX);
+        let six = octets("2001:db8::1".parse().unwrap());
+        for bad in [
+            proto::Start { port: 0, ..good.clone() },
+            proto::Start { port: 70_000, ..good.clone() },
+            proto::Start { source: Bytes::new(), ..good.clone() },
+            proto::Start { source: six, ..good },
+        ] {
+            assert_eq!(asked(&bad), None);
+        }
+    }
+
+    #[test]
+    fn only_failures_of_the_server_are_the_servers() {
+        let failure = |reason| {
+            let Some(kind) = failed(reason, "x").frame else { panic!("no frame") };
+            answer(kind).unwrap_err()
+        };
+        assert_eq!(failure(Reason::Server), NoTunnel::Server("x".to_owned()));
+        assert_eq!(failure(Reason::Busy), NoTunnel::Node("x".to_owned()));
+        assert!(answer(Kind::Credit(1)).is_err());
+        let connected = proto::Connected { local: "10.0.0.7:4".to_owned() };
+        assert_eq!(answer(Kind::Connected(connected)).unwrap().port(), 4);
+    }
+}

@@ -1,0 +1,86 @@
+//! Max-min fair division: nobody gets more by taking from somebody who has less.
+
+use std::collections::BTreeMap;
+
+use convoy_base::id::NodeId;
+
+/// Nodes that want nothing keep enough for a beginning, as many of them as need no more than this
+/// part of all: they can begin at once when they take over from a node that has died, whose lease
+/// nobody else may use yet.
+const AMPLE: u64 = 5;
+
+/// Divides `all` units. Who wants something gets at least `least`: the caller sees to it that there
+/// is so much. What nobody wants is divided, too, so that who needs more tomorrow has it already.
+pub(super) fn divide(all: u64, least: u64, wants: &BTreeMap<NodeId, u64>) -> BTreeMap<NodeId, u64> {
+    let nodes = wants.len() as u64;
+    if nodes == 0 {
+        return BTreeMap::new();
+    }
+    let is_wanted = wants.values().any(|want| *want > 0);
+    let mut ready = if is_wanted { all / AMPLE / least.max(1) } else { 0 };
+    let mut need = |want: u64| match want {
+        0 if ready == 0 => 0,
+        0 => {
+            ready -= 1;
+            least
+        }
+        want => want.max(least),
+    };
+    let mut order: Vec<(u64, NodeId)> = wants.iter().map(|(node, w)| (need(*w), *node)).collect();
+    order.sort_unstable();
+    let mut left = all;
+    let mut shares = BTreeMap::new();
+    for (i, (need, node)) in order.iter().enumerate() {
+        let share = (*need).min(left / (nodes - i as u64));
+        left -= share;
+        shares.insert(*node, share);
+    }
+    // The most in need come last, and get what cannot be divided.
+    for (i, (_, node)) in order.iter().rev().enumerate() {
+        let more = left.div_ceil(nodes - i as u64);
+        left -= more;
+        *shares.entry(*node).or_default() += more;
+    }
+    shares.retain(|_, share| *share >= least);
+    shares
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(all: u64, least: u64, wants: &[u64], expected: &[u64]) {
+        let node = |i: usize| NodeId(i as u64 + 1);
+        let map = wants.iter().enumerate().map(|(i, want)| (node(i), *want)).collect();
+        let shares = divide(all, least, &map);
+        let share = |i| shares.get(&node(i)).copied().unwrap_or_default();
+        let shares: Vec<_> = (0..wants.len()).map(share).collect();
+        assert_eq!(shares, expected, "{all} by {wants:?}");
+        assert!(shares.iter().sum::<u64>() <= all);
+    }
+
+    #[test]
+    fn small_wishes_come_true_and_large_ones_are_cut() {
+        check(20, 1, &[3, 50, 50], &[3, 8, 9]);
+        check(20, 1, &[50, 50, 50], &[6, 7, 7]);
+        check(7, 1, &[50, 1], &[6, 1]);
+    }
+
+    #[test]
+    fn what_nobody_wants_is_divided() {
+        check(4, 1, &[0, 20, 0], &[0, 4, 0]);
+        check(9, 1, &[0, 20, 0], &[1, 8, 0]);
+        check(12, 1, &[0, 20, 0], &[1, 10, 1]);
+        check(20, 1, &[0, 20, 0], &[1, 18, 1]);
+        check(30, 1, &[0, 50, 0], &[1, 28, 1]);
+        check(20, 1, &[0, 5, 0], &[5, 10, 5]);
+        check(9, 1, &[0, 0, 0], &[3, 3, 3]);
+    }
+
+    #[test]
+    fn shares_that_are_of_no_use_are_not_given() {
+        check(30, 10, &[30, 0, 0], &[30, 0, 0]);
+        check(30, 10, &[12, 30, 0], &[12, 18, 0]);
+        check(15, 10, &[0, 0, 0], &[0, 0, 0]);
+    }
+}

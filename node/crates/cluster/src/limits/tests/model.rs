@@ -1,0 +1,755 @@
+//! Nodes, coordinators and a network that loses, delays and repeats, in one process and without a
+//! clock: what the receiver sees never exceeds a limit, and after a quiet time all of it is used.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use convoy_base::clock::{Instant, monotonic};
+use convoy_base::id::{GroupId, NodeId};
+use convoy_config::settings::Rate;
+use convoy_delivery::limits::rate_limiter::Pace;
+use convoy_delivery::limits::{Bound, Key, Measure, Usage};
+
+use crate::limits::coordinator::Coordinator;
+use crate::limits::lessee::Holder;
+use crate::limits::protocol::{Answer, Ask, RIGHT_COUNTED};
+
+const GROUP: GroupId = GroupId::partition(0);
+/// One step of the world.
+const STEP_MS: u64 = 50;
+/// How long a connection that has to end at once may take.
+const END_MS: u64 = 1_500;
+/// Worlds of each kind; `CONVOY_SEEDS` asks for more, as `make model` does.
+const SEEDS: u64 = 48;
+/// Seed and number of nodes of a world whose doings are printed.
+const TRACED: Option<(u64, usize)> = None;
+
+/// `splitmix64`.
+struct Chance(u64);
+
+impl Chance {
+    fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut z = self.0;
+        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        z ^ (z >> 31)
+    }
+
+    fn below(&mut self, n: u64) -> u64 {
+        self.next() % n.max(1)
+    }
+
+    /// True once in `n` times.
+    fn once_in(&mut self, n: u64) -> bool {
+        self.below(n) == 0
+    }
+}
+
+struct Connection {
+    ends_ms: u64,
+    told: bool,
+}
+
+/// What a node does with one limit.
+#[derive(Default)]
+struct Line {
+    demand: u64,
+    open: Vec<Connection>,
+    pace: Option<Pace>,
+}
+
+struct Node {
+    id: NodeId,
+    /// Its clock: where it began, and how fast it runs, in thousandths.
+    clock: (Duration, u64),
+    holder: Option<Holder>,
+    coordinator: Option<Coordinator>,
+    former: Vec<(Vec<NodeId>, Instant)>,
+    members: Vec<NodeId>,
+    limits: Vec<u32>,
+    lines: Vec<Line>,
+    paused_until_ms: u64,
+    /// Connections that were open through a pause are not counted before then.
+    excused_until_ms: u64,
+    next_ask_ms: u64,
+    /// An ask that is on its way, with its number, since then.
+    asking: Option<(u64, u64)>,
+}
+
+enum Words {
+    Ask(Ask),
+    Answer(Answer, Instant),
+}
+
+struct Letter {
+    at_ms: u64,
+    from: usize,
+    to: usize,
+    words: Words,
+}
+
+/// What a limit is in the simulation.
+#[derive(Clone, Copy)]
+enum Kind {
+    Places,
+    Rate { period: Duration },
+}
+
+struct World {
+    chance: Chance,
+    now_ms: u64,
+    base: Instant,
+    nodes: Vec<Node>,
+    leader: Option<usize>,
+    epoch: u64,
+    elect_ms: u64,
+    letters: Vec<Letter>,
+    cut: Vec<Vec<bool>>,
+    loss: u64,
+    kinds: Vec<Kind>,
+    /// Limits in force somewhere, lately: time and value.
+    in_force: Vec<VecDeque<(u64, u64)>>,
+    events: Vec<VecDeque<u64>>,
+    members: Vec<NodeId>,
+    incarnation: u64,
+    used: Vec<u64>,
+    seed: u64,
+}
+
+fn bound(kind: Kind, line: usize, limit: u32) -> Bound {
+    let key = Key::from_text(&format!("limit-{line} x.example/v"));
+    match kind {
+        Kind::Places => Bound::places(key, limit),
+        Kind::Rate { period } => Bound::events(key, Rate { events: limit.into(), period }),
+    }
+}
+
+impl Node {
+    fn time(&self, base: Instant, now_ms: u64) -> Instant {
+        base + self.clock.0 + Duration::from_micros(now_ms * self.clock.1)
+    }
+}
+
+impl World {
+    fn new(seed: u64, nodes: u64, kinds: &[(Kind, u32)]) -> Self {
+        let mut chance = Chance(seed);
+        let members: Vec<NodeId> = (1..=nodes).map(NodeId).collect();
+        let base = monotonic();
+        let node = |id: &NodeId, chance: &mut Chance| Node {
+            id: *id,
+            clock: (Duration::from_millis(chance.below(100_000)), 999 + chance.below(3)),
+            holder: Some(Holder::new(*id, chance.next(), 1, members.clone())),
+            coordinator: None,
+            former: Vec::new(),
+            members: members.clone(),
+            limits: kinds.iter().map(|(_, limit)| *limit).collect(),
+            lines: kinds.iter().map(|_| Line::default()).collect(),
+            paused_until_ms: 0,
+            excused_until_ms: 0,
+            next_ask_ms: chance.below(1000),
+            asking: None,
+        };
+        let count = members.len();
+        Self {
+            nodes: members.iter().map(|id| node(id, &mut chance)).collect(),
+            chance,
+            now_ms: 0,
+            base,
+            leader: None,
+            epoch: 0,
+            elect_ms: 0,
+            letters: Vec::new(),
+            cut: vec![vec![false; count]; count],
+            loss: 0,
+            kinds: kinds.iter().map(|(kind, _)| *kind).collect(),
+            in_force: kinds.iter().map(|(_, n)| VecDeque::from([(0, u64::from(*n))])).collect(),
+            events: kinds.iter().map(|_| VecDeque::new()).collect(),
+            used: vec![0; kinds.len()],
+            members,
+            incarnation: 1000,
+            seed,
+        }
+    }
+
+    fn is_up(&self, node: usize) -> bool {
+        self.nodes[node].holder.is_some() && self.nodes[node].paused_until_ms <= self.now_ms
+    }
+
+    fn step(&mut self) {
+        self.now_ms += STEP_MS;
+        self.trace(|| (0..self.kinds.len()).map(|line| self.picture(line)).collect());
+        self.elect();
+        self.deliver();
+        for node in 0..self.nodes.len() {
+            if self.is_up(node) {
+                self.work(node);
+                self.speak(node);
+            }
+        }
+        self.check();
+    }
+
+    /// A new leader some time after the old one was lost.
+    fn elect(&mut self) {
+        if let Some(leader) = self.leader {
+            if !self.is_up(leader) {
+                self.leader = None;
+                self.elect_ms = self.now_ms + 500 + self.chance.below(1500);
+            }
+        } else if self.now_ms >= self.elect_ms {
+            let up: Vec<usize> = (0..self.nodes.len())
+                .filter(|n| self.is_up(*n) && self.members.contains(&self.nodes[*n].id))
+                .collect();
+            if let Some(node) = up.get(self.chance.below(up.len() as u64) as usize) {
+                self.leader = Some(*node);
+                self.epoch += 1;
+            }
+        }
+    }
+
+    fn post(&mut self, from: usize, to: usize, words: Words) {
+        if from != to && (self.cut[from][to] || self.loss > 0 && self.chance.once_in(self.loss)) {
+            return;
+        }
+        let late = self.loss > 0 && self.chance.once_in(10);
+        let delay = match (from == to, late) {
+            (true, _) => 0,
+            (false, true) => self.chance.below(4000),
+            (false, false) => self.chance.below(100),
+        };
+        self.letters.push(Letter { at_ms: self.now_ms + delay, from, to, words });
+    }
+
+    fn deliver(&mut self) {
+        // Answers to letters of this moment that stay on their node come at once, too.
+        for _ in 0..2 {
+            let now_ms = self.now_ms;
+            let due = self.letters.extract_if(.., |letter| letter.at_ms <= now_ms);
+            let due: Vec<Letter> = due.collect();
+            for letter in due {
+                if !self.is_up(letter.to) {
+                    // What came to a paused node waits for it.
+                    if self.nodes[letter.to].holder.is_some() {
+                        let at_ms = self.nodes[letter.to].paused_until_ms;
+                        self.letters.push(Letter { at_ms, ..letter });
+                    }
+                    continue;
+                }
+                match letter.words {
+                    Words::Ask(ask) => self.answer(letter.from, letter.to, &ask),
+                    Words::Answer(answer, sent) => self.hear(letter.to, &answer, sent),
+                }
+            }
+        }
+    }
+
+    fn answer(&mut self, from: usize, to: usize, ask: &Ask) {
+        if self.leader != Some(to) {
+            return;
+        }
+        let now = self.nodes[to].time(self.base, self.now_ms);
+        let epoch = self.epoch;
+        let node = &mut self.nodes[to];
+        if node.coordinator.as_ref().is_none_or(|c| c.epoch() != epoch) {
+            let former = node.former.clone();
+            node.coordinator = Some(Coordinator::new(epoch, &node.members, former, now));
+        }
+        let members = node.members.clone();
+        let answer = node.coordinator.as_mut().and_then(|c| c.ask(ask, &members, now));
+        self.trace(|| format!("{from} {ask:?}\n        {to} {answer:?}"));
+        if let Some(answer) = answer {
+            let sent = self.nodes[from].time(self.base, self.now_ms);
+            self.post(to, from, Words::Answer(answer, sent));
+        }
+    }
+
+    fn hear(&mut self, node: usize, answer: &Answer, _: Instant) {
+        let now_ms = self.now_ms;
+        let node = &mut self.nodes[node];
+        let Some((number, sent_ms)) = node.asking else { return };
+        if number != answer.number {
+            return;
+        }
+        node.asking = None;
+        let (now, sent) = (node.time(self.base, now_ms), node.time(self.base, sent_ms));
+        if let Some(holder) = &mut node.holder {
+            holder.answer(GROUP, answer, sent, now);
+            if holder.is_urgent() {
+                node.next_ask_ms = node.next_ask_ms.min(now_ms + 50);
+            }
+        }
+    }
+
+    fn speak(&mut self, at: usize) {
+        let now_ms = self.now_ms;
+        let now = self.nodes[at].time(self.base, now_ms);
+        let node = &mut self.nodes[at];
+        if node.asking.is_some_and(|(_, sent_ms)| sent_ms + 1000 <= now_ms) {
+            node.asking = None;
+        }
+        let Some(holder) = &mut node.holder else { return };
+        if holder.is_urgent() {
+            node.next_ask_ms = node.next_ask_ms.min(now_ms + 50);
+        }
+        let Some(leader) = self.leader else { return };
+        if node.asking.is_some() || node.next_ask_ms > now_ms {
+            return;
+        }
+        holder.tidy(now);
+        let ask = holder.ask(GROUP, now);
+        node.next_ask_ms = now_ms
+            + match (holder.is_short(now), holder.next_end(now)) {
+                (true, _) => 250,
+                (false, Some(_)) => 500,
+                (false, None) => 1000,
+            };
+        if let Some(ask) = ask {
+            node.asking = Some((ask.number, now_ms));
+            self.post(at, leader, Words::Ask(ask));
+        }
+    }
+
+    /// Opens and ends connections, and sends.
+    fn work(&mut self, at: usize) {
+        let now_ms = self.now_ms;
+        let now = self.nodes[at].time(self.base, now_ms);
+        let node = &mut self.nodes[at];
+        let Some(holder) = &mut node.holder else { return };
+        for (i, line) in node.lines.iter_mut().enumerate() {
+            let bound = bound(self.kinds[i], i, node.limits[i]);
+            match self.kinds[i] {
+                Kind::Places => connect(holder, &bound, line, now, now_ms, &mut self.chance),
+                Kind::Rate { .. } => {
+                    let sent = send(holder, &bound, line, now);
+                    self.events[i].extend(std::iter::repeat_n(now_ms, sent));
+                    if sent > 0 && TRACED.is_some() {
+                        println!("{now_ms:>7} {at} sends {sent} of limit-{i}");
+                    }
+                }
+            }
+        }
+    }
+
+    fn check(&mut self) {
+        let now_ms = self.now_ms;
+        for (i, kind) in self.kinds.iter().enumerate() {
+            for node in self.nodes.iter().filter(|node| node.holder.is_some()) {
+                self.in_force[i].push_back((now_ms, node.limits[i].into()));
+            }
+            let memory_ms = match kind {
+                Kind::Places => 12_000,
+                Kind::Rate { period } => period.as_millis() as u64 + 12_000,
+            };
+            while self.in_force[i].front().is_some_and(|(at, _)| at + memory_ms < now_ms) {
+                self.in_force[i].pop_front();
+            }
+            let most = self.in_force[i].iter().map(|(_, n)| *n).max().unwrap_or(0);
+            let used = match kind {
+                Kind::Places => {
+                    let counted = |node: &&Node| {
+                        node.holder.is_some()
+                            && node.paused_until_ms <= now_ms
+                            && node.excused_until_ms <= now_ms
+                    };
+                    let nodes = self.nodes.iter().filter(counted);
+                    nodes.map(|node| node.lines[i].open.len() as u64).sum()
+                }
+                Kind::Rate { period } => {
+                    let period_ms = period.as_millis() as u64;
+                    while self.events[i].front().is_some_and(|at| at + period_ms <= now_ms) {
+                        self.events[i].pop_front();
+                    }
+                    self.events[i].len() as u64
+                }
+            };
+            self.used[i] = used;
+            assert!(
+                used <= most,
+                "seed {}: at {now_ms} ms limit {i}: {used} of {most}\n{}",
+                self.seed,
+                self.picture(i)
+            );
+        }
+    }
+
+    fn picture(&self, line: usize) -> String {
+        let mut text = format!("leader {:?} epoch {}\n", self.leader, self.epoch);
+        for node in &self.nodes {
+            let sights = node.holder.as_ref().map(|holder| {
+                let now = node.time(self.base, self.now_ms);
+                let sights = holder.sights(now).into_iter();
+                sights.map(|s| (s.granted, s.used, s.state)).collect::<Vec<_>>()
+            });
+            let open = node.lines[line].open.len();
+            text += &format!("{} members {:?} open {open} {sights:?}\n", node.id, node.members);
+        }
+        text
+    }
+
+    /// Lines about what happens, for one world, when a failure is looked into.
+    fn trace(&self, text: impl FnOnce() -> String) {
+        if TRACED == Some((self.seed, self.nodes.len())) {
+            println!("{:>7} {}", self.now_ms, text());
+        }
+    }
+
+    /// One thing that goes wrong, or another wish.
+    fn trouble(&mut self) {
+        let count = self.nodes.len() as u64;
+        let node = self.chance.below(count) as usize;
+        match self.chance.below(12) {
+            0 if self.alive() > 2 => self.kill(node),
+            1 | 2 => self.revive(node),
+            3 if self.nodes[node].holder.is_some() => {
+                let pause = 200 + self.chance.below(12_000);
+                self.trace(|| format!("{node} pauses for {pause}"));
+                self.nodes[node].paused_until_ms = self.now_ms + pause;
+                if pause > 300 {
+                    self.nodes[node].excused_until_ms = self.now_ms + pause + END_MS + 100;
+                }
+            }
+            4 => {
+                let other = self.chance.below(count) as usize;
+                self.cut[node][other] = !self.cut[node][other];
+            }
+            5 => self.cut.iter_mut().for_each(|row| row.fill(false)),
+            6 => self.loss = [0, 0, 3, 10][self.chance.below(4) as usize],
+            7 => {
+                // Another leader, though the old one lives.
+                self.leader = None;
+                self.elect_ms = self.now_ms + 500 + self.chance.below(2000);
+            }
+            _ => self.wish(node),
+        }
+    }
+
+    fn wish(&mut self, node: usize) {
+        let line = self.chance.below(self.kinds.len() as u64) as usize;
+        let wishes = [0, 0, 1, 3, 30, 200];
+        self.nodes[node].lines[line].demand = wishes[self.chance.below(6) as usize];
+    }
+
+    fn alive(&self) -> usize {
+        self.nodes.iter().filter(|node| node.holder.is_some()).count()
+    }
+
+    fn kill(&mut self, node: usize) {
+        self.trace(|| format!("{node} dies"));
+        let node = &mut self.nodes[node];
+        (node.holder, node.coordinator, node.asking) = (None, None, None);
+        for line in &mut node.lines {
+            line.pace = None;
+            line.open.clear();
+        }
+    }
+
+    fn revive(&mut self, node: usize) {
+        self.incarnation += 1;
+        let incarnation = self.incarnation;
+        let node = &mut self.nodes[node];
+        if node.holder.is_none() {
+            node.holder = Some(Holder::new(node.id, incarnation, 1, node.members.clone()));
+            node.next_ask_ms = self.now_ms;
+        }
+    }
+
+    /// Everybody is there and hears everybody.
+    fn heal(&mut self) {
+        for node in 0..self.nodes.len() {
+            self.revive(node);
+            self.nodes[node].paused_until_ms = 0;
+        }
+        self.cut.iter_mut().for_each(|row| row.fill(false));
+        self.loss = 0;
+    }
+
+    fn run(&mut self, seconds: u64, trouble_every: u64) {
+        for _ in 0..seconds * 1000 / STEP_MS {
+            self.step();
+            if trouble_every > 0 && self.chance.once_in(trouble_every) {
+                self.trouble();
+            }
+        }
+    }
+
+    /// The part of each limit that is used on average over so many seconds.
+    fn average(&mut self, seconds: u64) -> Vec<f64> {
+        let mut sums = vec![0; self.kinds.len()];
+        let steps = seconds * 1000 / STEP_MS;
+        for _ in 0..steps {
+            self.step();
+            for (sum, used) in sums.iter_mut().zip(&self.used) {
+                *sum += *used;
+            }
+        }
+        let limit = |i: usize| f64::from(self.nodes[0].limits[i]);
+        (0..sums.len()).map(|i| sums[i] as f64 / steps as f64 / limit(i)).collect()
+    }
+
+    /// Lets a node hear of other members, or of other limits.
+    fn set_members(&mut self, at: usize, members: &[NodeId]) {
+        let now = self.nodes[at].time(self.base, self.now_ms);
+        let node = &mut self.nodes[at];
+        let old = std::mem::replace(&mut node.members, members.to_vec());
+        node.former.push((old, now + RIGHT_COUNTED));
+        if let Some(holder) = &mut node.holder {
+            holder.set_members(members.to_vec(), now);
+        }
+    }
+}
+
+/// Opens what may be opened, and ends what has to end.
+fn connect(
+    holder: &mut Holder,
+    bound: &Bound,
+    line: &mut Line,
+    now: Instant,
+    now_ms: u64,
+    chance: &mut Chance,
+) {
+    line.open.retain(|connection| connection.ends_ms > now_ms);
+    loop {
+        let used = line.open.len() as u64;
+        let wanted = line.demand.max(used);
+        let usage = Usage { used, wanted, wanted_until: None, busy_until: None };
+        let share = holder.share(bound, usage, now);
+        let beyond = used.saturating_sub(share.units) as usize;
+        for connection in line.open.iter_mut().rev().take(beyond).filter(|c| !c.told) {
+            // After the current message.
+            connection.ends_ms = connection.ends_ms.min(now_ms + chance.below(4000));
+            connection.told = true;
+        }
+        let beyond = used.saturating_sub(share.held) as usize;
+        for connection in line.open.iter_mut().rev().take(beyond) {
+            connection.ends_ms = connection.ends_ms.min(now_ms + chance.below(END_MS));
+        }
+        if used >= share.units || used >= line.demand {
+            return;
+        }
+        let ends_ms = now_ms + 100 + chance.below(8000);
+        line.open.push(Connection { ends_ms, told: false });
+    }
+}
+
+/// Sends what may be sent, as the book of delivery does.
+fn send(holder: &mut Holder, bound: &Bound, line: &mut Line, now: Instant) -> usize {
+    let Measure::Events { step, .. } = bound.measure else { return 0 };
+    let mut sent = 0;
+    while line.demand > 0 {
+        let wanted = if line.demand >= 30 { bound.units } else { step };
+        let wanted_until = Some(now + Duration::from_secs(5));
+        let busy_until = line.pace.as_ref().map(Pace::next);
+        let usage = Usage { used: 0, wanted, wanted_until, busy_until };
+        let share = holder.share(bound, usage, now);
+        let Some(rate) = bound.pace(share.units) else { return sent };
+        let pace = line.pace.get_or_insert_with(|| Pace::new(rate, now));
+        pace.set_rate(rate, now);
+        if let Some(at) = share.ready_at {
+            pace.hold_until(at);
+        }
+        if pace.ready(now).is_err() {
+            return sent;
+        }
+        let events = step.min(line.demand);
+        pace.charge(u32::try_from(events).unwrap(), now);
+        let busy_until = Some(pace.next());
+        holder.share(bound, Usage { used: 0, wanted, wanted_until, busy_until }, now);
+        sent += usize::try_from(events).unwrap();
+        if line.demand < 30 {
+            line.demand = 0;
+        }
+    }
+    sent
+}
+
+fn limits() -> Vec<(Kind, u32)> {
+    let rate = |seconds| Kind::Rate { period: Duration::from_secs(seconds) };
+    vec![
+        (Kind::Places, 20),
+        (Kind::Places, 7),
+        (Kind::Places, 2),
+        (rate(60), 600),
+        (rate(60), 40),
+        (rate(60), 9),
+        (rate(5), 100),
+    ]
+}
+
+fn seeds() -> u64 {
+    let wanted = std::env::var_os("CONVOY_SEEDS").and_then(|text| text.into_string().ok());
+    wanted.map_or(SEEDS, |text| text.parse().expect("a number of seeds"))
+}
+
+#[test]
+fn limits_hold_through_everything() {
+    for seed in 0..seeds() {
+        let mut world = World::new(seed, 2 + seed % 4, &limits());
+        world.run(100, 12);
+    }
+}
+
+#[test]
+fn limits_hold_while_they_change() {
+    // In 95 a node sent at the rate of a lease from before the limit was lowered; in 151 a node was
+    // heard and heard nothing.
+    for seed in (0..seeds()).chain([95, 151]) {
+        let mut world = World::new(seed, 3, &limits());
+        let mut due: Vec<(u64, usize, usize, u32)> = Vec::new();
+        for second in 0..80 {
+            world.run(1, 20);
+            if world.chance.once_in(6) {
+                let line = world.chance.below(limits().len() as u64) as usize;
+                let limit = 1 + world.chance.below(60) as u32;
+                for node in 0..3 {
+                    due.push((second + world.chance.below(4), node, line, limit));
+                }
+            }
+            for (_, node, line, limit) in due.extract_if(.., |(at, ..)| *at <= second) {
+                world.nodes[node].limits[line] = limit;
+            }
+        }
+    }
+}
+
+#[test]
+fn limits_hold_while_members_come_and_go() {
+    for seed in 0..seeds() {
+        let mut world = World::new(seed, 4, &limits());
+        let all = world.members.clone();
+        let mut due: Vec<(u64, usize, Vec<NodeId>)> = Vec::new();
+        let mut settled = 0;
+        for second in 0..150 {
+            world.run(1, 25);
+            if second >= settled && world.chance.once_in(8) {
+                let mut members = all.clone();
+                members.truncate(2 + world.chance.below(3) as usize);
+                world.members.clone_from(&members);
+                for node in 0..4 {
+                    due.push((second + world.chance.below(5), node, members.clone()));
+                }
+                settled = second + 5;
+            }
+            for (_, node, members) in due.extract_if(.., |(at, ..)| *at <= second) {
+                world.set_members(node, &members);
+            }
+        }
+    }
+}
+
+/// Demand of all nodes, of one, and of two.
+fn wish(world: &mut World, seed: u64) {
+    let nodes = world.nodes.len();
+    for (i, node) in world.nodes.iter_mut().enumerate() {
+        let wants = match seed % 3 {
+            0 => true,
+            1 => i == 0,
+            _ => i + 2 > nodes - 1,
+        };
+        node.lines.iter_mut().for_each(|line| line.demand = if wants { 200 } else { 0 });
+    }
+}
+
+#[test]
+fn after_a_quiet_time_everything_is_used() {
+    for seed in 0..seeds() / 3 {
+        let mut world = World::new(seed, 3, &limits());
+        world.run(40, 12);
+        world.heal();
+        wish(&mut world, seed);
+        world.run(100, 0);
+        let used = world.average(60);
+        // Where units go around in turns, or one node has all, some time is lost at each turn; of
+        // seven connections one is kept for whoever takes over.
+        let expected = [0.88, 0.78, 0.75, 0.9, 0.85, 0.5, 0.85];
+        for (i, (used, expected)) in used.iter().zip(expected).enumerate() {
+            assert!(*used >= expected, "seed {seed}: limit {i}: {used}\n{}", world.picture(i));
+        }
+    }
+}
+
+#[test]
+fn a_node_alone_has_everything_at_once() {
+    let mut world = World::new(1, 1, &limits());
+    wish(&mut world, 0);
+    let holder = world.nodes[0].holder.as_mut().unwrap();
+    assert!(holder.is_alone() && holder.ask(GROUP, world.base).is_none());
+    world.run(1, 0);
+    assert_eq!((world.used[0], world.used[1], world.used[2]), (20, 7, 2));
+    world.run(60, 0);
+    assert!(world.used[3] >= 570, "{:?}", world.used);
+}
+
+#[test]
+fn the_first_connection_needs_nobody() {
+    let mut world = World::new(2, 3, &limits());
+    // Long enough for everybody to have the right to safe shares.
+    world.run(10, 0);
+    world.leader = None;
+    world.elect_ms = u64::MAX;
+    for node in &mut world.nodes {
+        node.lines[0].demand = 1;
+    }
+    world.step();
+    assert_eq!(world.used[0], 3);
+}
+
+#[test]
+fn a_dead_node_gives_its_share_back() {
+    let mut world = World::new(3, 3, &limits());
+    world.run(10, 0);
+    world.kill(2);
+    for node in &mut world.nodes {
+        node.lines[0].demand = 200;
+    }
+    world.run(90, 0);
+    assert_eq!(world.used[0], 20);
+}
+
+#[test]
+fn what_a_dead_coordinator_granted_goes_on() {
+    let mut world = World::new(4, 3, &limits());
+    world.run(10, 0);
+    world.nodes[1].lines[0].demand = 200;
+    world.run(15, 0);
+    let leader = world.leader.unwrap();
+    assert!(world.nodes[1].lines[0].open.len() >= 18);
+    if leader != 1 {
+        world.kill(leader);
+        let mut least = u64::MAX;
+        for _ in 0..200 {
+            world.step();
+            least = least.min(world.used[0]);
+        }
+        assert!(least >= 10, "{least}");
+    }
+}
+
+#[test]
+fn who_takes_over_from_a_node_that_used_everything_begins_at_once() {
+    for seed in 0..seeds() {
+        let minute = Kind::Rate { period: Duration::from_secs(60) };
+        let limits = [(Kind::Places, 12), (minute, 900), (Kind::Places, 5)];
+        let mut world = World::new(seed, 3, &limits);
+        world.run(10, 0);
+        let leader = world.leader.unwrap();
+        world.nodes[leader].lines.iter_mut().for_each(|line| line.demand = 200);
+        world.run(30, 0);
+        assert!(world.nodes[leader].lines[0].open.len() >= 10, "seed {seed}");
+        assert!(world.nodes[leader].lines[2].open.len() >= 4, "seed {seed}");
+        world.kill(leader);
+        let others = (0..3).filter(|node| *node != leader);
+        for other in others.clone() {
+            world.nodes[other].lines.iter_mut().for_each(|line| line.demand = 200);
+        }
+        world.step();
+        for other in others {
+            assert!(!world.nodes[other].lines[0].open.is_empty(), "seed {seed}: {other}");
+        }
+        assert_eq!(world.events[1].back(), Some(&world.now_ms), "seed {seed}: nothing is sent");
+        assert_eq!(world.used[2], 1, "seed {seed}: of five connections one is kept ready");
+        // Its lease is over then; its safe share stays its own for a minute more.
+        world.run(9, 0);
+        assert!(world.used[2] >= 3, "seed {seed}: {} of five", world.used[2]);
+    }
+}

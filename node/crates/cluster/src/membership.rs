@@ -1,0 +1,11 @@
+//! Cluster membership: joining, replica placement, and the reconciler that applies it.
+
+pub mod identity_files;
+pub mod join_client;
+pub mod join_service;
+pub mod placement;
+mod quorum_log;
+mod reachability;
+pub mod reconciler;
+mod stall_detector;
+pub mod token;

@@ -1,0 +1,199 @@
+//! Lets new nodes in: answers the one call that needs no certificate, but a token.
+
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::NodeId;
+use convoy_config::model::zone;
+use convoy_config::syntax::host_port;
+use convoy_proto::join as proto;
+use convoy_proto::join::join_server::{Join, JoinServer};
+use convoy_state::api::Meta;
+use convoy_state::meta::model::{Change, Changed, Cluster, Standing};
+use tonic::{Request, Response, Status};
+use tracing::{info, warn};
+
+use super::reachability::reach;
+use super::token;
+use crate::pki::ca::Authority;
+use crate::rpc::accept::Caller;
+
+/// A request is a few hundred bytes.
+const REQUEST_MOST: usize = 16 << 10;
+/// The longest host name, and the longest version.
+const NAME_MOST: usize = 255;
+
+/// The service.
+pub struct JoinService {
+    meta: Arc<dyn Meta>,
+    partitions: u32,
+}
+
+/// The service as tonic serves it. New nodes get as many partitions as this one has.
+#[must_use]
+pub fn server(meta: Arc<dyn Meta>, partitions: u32) -> JoinServer<JoinService> {
+    JoinServer::new(JoinService { meta, partitions }).max_decoding_message_size(REQUEST_MOST)
+}
+
+#[tonic::async_trait]
+impl Join for JoinService {
+    async fn join(
+        &self,
+        request: Request<proto::JoinRequest>,
+    ) -> Result<Response<proto::JoinReply>, Status> {
+        let from = match request.extensions().get::<Caller>() {
+            Some(Caller::Stranger(from)) => from.to_string(),
+            Some(Caller::Known(peer)) => peer.to_string(),
+            Some(Caller::Removed(node)) => node.to_string(),
+            None => "nobody".to_owned(),
+        };
+        let request = request.into_inner();
+        let (name, address) = (request.name.clone(), request.address.clone());
+        match self.let_in(request).await {
+            Ok(reply) => {
+                info!("{name} at {address} joined the cluster as n{}", reply.node_id);
+                Ok(Response::new(reply))
+            }
+            Err(status) => {
+                warn!("{from} was not let into the cluster: {}", status.message());
+                Err(status)
+            }
+        }
+    }
+}
+
+impl JoinService {
+    async fn let_in(&self, request: proto::JoinRequest) -> Result<proto::JoinReply, Status> {
+        let cluster = Arc::clone(&self.meta.cluster().borrow());
+        let identity = cluster.identity.as_ref();
+        let identity = identity.ok_or_else(|| Status::unavailable("this is no cluster yet"))?;
+        let authority = Authority::of(identity).map_err(|e| Status::internal(e.to_string()))?;
+        let host = check(&request, &cluster)?;
+        // Whoever has no token does not say where this node goes.
+        let is_tried = !request.greeting.is_empty() && is_good(&request, &cluster);
+        if is_tried {
+            let me = self.meta.me();
+            let reached = reach(&request.address, &request.greeting).await;
+            reached.map_err(|why| {
+                let address = &request.address;
+                Status::unavailable(format!("{me} does not reach the new node at {address}: {why}"))
+            })?;
+        }
+        // A certificate for nobody yet: what cannot be certified must not cost the token.
+        let certify = |node| {
+            authority
+                .node(node, &host, &request.public_key, Timestamp::now())
+                .map_err(|error| Status::failed_precondition(error.to_string()))
+        };
+        certify(NodeId(0))?;
+        let node = self.admit(&request, &cluster).await?;
+        if is_tried {
+            self.retire_former(node, &request.address).await;
+        }
+        Ok(proto::JoinReply {
+            node_id: node.0,
+            cluster: identity.id.clone(),
+            certificate: certify(node)?,
+            authority: authority.trusted_pem().to_owned(),
+            partitions: self.partitions,
+            members: members(&cluster),
+        })
+    }
+
+    /// Whoever was at the address of a new node is there no more: its disk was lost, or its machine
+    /// has another use. It would be waited for in vain.
+    async fn retire_former(&self, new: NodeId, address: &str) {
+        let cluster = Arc::clone(&self.meta.cluster().borrow());
+        let former = cluster.members.iter().filter(|(node, member)| {
+            **node < new && member.address == address && member.standing != Standing::Removing
+        });
+        for (node, _) in former {
+            match self.meta.change(Change::set_standing(*node, Standing::Removing)).await {
+                Ok(_) => info!("{new} is where {node} was: {node} is removed"),
+                Err(error) => warn!("{new} is where {node} was, which is still a member: {error}"),
+            }
+        }
+    }
+
+    async fn admit(
+        &self,
+        request: &proto::JoinRequest,
+        cluster: &Cluster,
+    ) -> Result<NodeId, Status> {
+        let hash = token::hash(&request.secret);
+        let claim = token::claim(&request.secret, &request.public_key);
+        let change = Change::admit(
+            hash,
+            claim,
+            &request.address,
+            &request.name,
+            request.level,
+            &request.version,
+        )
+        .in_zone(cluster.storable_zone(zone::parse(&request.zone).ok()));
+        match self.meta.change(change).await {
+            Ok(Changed::Number(node)) => Ok(NodeId(node)),
+            Ok(Changed::Done | Changed::Refused) => Err(Status::unauthenticated(reason(
+                cluster.tokens.get(&hash).map(|token| token.expires_at),
+                Timestamp::now(),
+            ))),
+            Err(error) => Err(Status::unavailable(format!(
+                "the cluster cannot let anybody in now ({error}): try again"
+            ))),
+        }
+    }
+}
+
+/// Does a request bring a token that is known here, or come from a node that was let in by it?
+fn is_good(request: &proto::JoinRequest, cluster: &Cluster) -> bool {
+    let claim = token::claim(&request.secret, &request.public_key);
+    cluster.tokens.contains_key(&token::hash(&request.secret))
+        || cluster.members.values().any(|member| member.claim == Some(claim))
+}
+
+/// Why a token was refused, as far as this node knows.
+fn reason(expires_at: Option<Timestamp>, now: Timestamp) -> String {
+    match expires_at {
+        Some(expired) if expired <= now => format!("the token expired at {expired}"),
+        _ => "the token is not known: it was used already, has expired, or is of another cluster; \
+              `mtactl cluster token` makes a new one"
+            .to_owned(),
+    }
+}
+
+/// Can it be a member? Gives the host of its address.
+fn check(request: &proto::JoinRequest, cluster: &Cluster) -> Result<String, Status> {
+    let (host, _) = host_port::split(&request.address)
+        .map_err(|error| Status::failed_precondition(error.to_string()))?;
+    if request.name.len() > NAME_MOST || request.version.len() > NAME_MOST {
+        return Err(Status::invalid_argument("name or version is too long"));
+    }
+    if !request.zone.is_empty() {
+        zone::parse(&request.zone).map_err(Status::invalid_argument)?;
+    }
+    if request.level < cluster.level {
+        return Err(Status::failed_precondition(format!(
+            "the cluster uses format {} and the new node reads formats up to {}: install a newer \
+             mtad on it",
+            cluster.level, request.level
+        )));
+    }
+    if request.oldest_level > cluster.level.max(1) {
+        return Err(Status::failed_precondition(format!(
+            "the cluster uses format {} and the new node reads formats from {}: install an older \
+             mtad on it, or finish the upgrade of the cluster first (mtactl cluster upgrade)",
+            cluster.level, request.oldest_level
+        )));
+    }
+    Ok(host.to_owned())
+}
+
+fn members(cluster: &Cluster) -> Vec<proto::join_reply::Member> {
+    let members = cluster.members.iter();
+    members
+        .map(|(node, member)| proto::join_reply::Member {
+            node_id: node.0,
+            address: member.address.clone(),
+        })
+        .collect()
+}

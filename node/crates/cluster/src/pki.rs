@@ -1,0 +1,6 @@
+//! The cluster's PKI: its CA, and the certificates of nodes and operators.
+
+pub mod ca;
+pub mod credentials;
+pub mod renewal;
+pub mod subject;

@@ -1,0 +1,332 @@
+//! Connections from nodes, operators and nodes that want to join.
+//!
+//! Who has no certificate of this cluster that is good now is refused in the handshake or right
+//! behind it, and logged. A node that was removed gets a connection for a moment, and on it no answer
+//! but that. A connection that stands is cut when its node is removed, or its operator's credentials
+//! expire or are taken back.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use convoy_base::clock::{Timestamp, monotonic};
+use convoy_base::descriptors::{self, Consumer, Lease};
+use convoy_base::id::{NodeId, Peer};
+use convoy_state::meta::model::Cluster;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use rustls::server::Acceptor;
+use rustls_pki_types::CertificateDer;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::server::Connected;
+use tracing::warn;
+
+use super::dial::{Socket, buffered};
+use super::rejection_log::{self, Refusals};
+use crate::pki::credentials::{Credentials, JOIN_PROTOCOL, Loaded};
+use crate::pki::subject::{self, Subject, Validity};
+
+/// A handshake takes no longer than this.
+const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
+/// Handshakes at the same time; more clients wait in the backlog of the socket.
+const HANDSHAKES: usize = 128;
+/// Nodes that are joining, or were removed, and are served at the same time.
+const STRANGERS: usize = 16;
+/// They ask one question, and need no longer for that.
+const STRANGER_LIMIT: Duration = Duration::from_secs(60);
+/// Connections that may wait for the server to take them.
+const WAITING: usize = 16;
+/// After an error of the socket, such as no free descriptors.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Who called, as services find it in the extensions of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Caller {
+    /// Somebody with a certificate.
+    Known(Peer),
+    /// A node that wants to join.
+    Stranger(SocketAddr),
+    /// A node that is no member any more. It may hear that.
+    Removed(NodeId),
+}
+
+/// A connection with its caller.
+pub struct Connection {
+    stream: TlsStream<Socket>,
+    caller: Caller,
+    /// Ends when the connection must.
+    cut: BoxFuture<'static, ()>,
+    _permit: Option<tokio::sync::OwnedSemaphorePermit>,
+    /// None for a member: connections between nodes are in the reserve of the process.
+    _lease: Option<Lease>,
+}
+
+impl Connected for Connection {
+    type ConnectInfo = Caller;
+
+    fn connect_info(&self) -> Caller {
+        self.caller.clone()
+    }
+}
+
+/// Why a connection is refused.
+#[derive(Debug, thiserror::Error)]
+enum Refused {
+    #[error("this node belongs to no cluster")]
+    NoCluster,
+    #[error("no handshake in time")]
+    Slow,
+    #[error("{0}")]
+    Handshake(#[from] io::Error),
+    #[error(transparent)]
+    NoSubject(#[from] subject::NoSubject),
+    #[error("its certificate is of cluster {0}")]
+    OtherCluster(String),
+    #[error("{0} is no member any more")]
+    Removed(NodeId),
+    #[error("the credentials of {0} were revoked")]
+    Revoked(Peer),
+    #[error("too many nodes are joining, or were removed and call nevertheless")]
+    Crowded,
+    #[error("this node has no file descriptor to spare")]
+    NoDescriptor,
+}
+
+/// Accepts until the stream is dropped.
+#[must_use]
+pub fn accept(
+    listener: TcpListener,
+    credentials: Arc<Credentials>,
+    cluster: watch::Receiver<Arc<Cluster>>,
+) -> ReceiverStream<io::Result<Connection>> {
+    let (ready, accepted) = mpsc::channel(WAITING);
+    let door = Arc::new(Door {
+        credentials,
+        cluster,
+        strangers: Arc::new(Semaphore::new(STRANGERS)),
+        refusals: Mutex::default(),
+    });
+    tokio::spawn(run(listener, door, ready));
+    ReceiverStream::new(accepted)
+}
+
+async fn run(listener: TcpListener, door: Arc<Door>, ready: mpsc::Sender<io::Result<Connection>>) {
+    let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
+    let mut summing_up = tokio::time::interval(rejection_log::PERIOD);
+    loop {
+        let next = async {
+            let permit = Arc::clone(&handshakes).acquire_owned().await;
+            let lease = descriptors::lease(Consumer::Handshake).await;
+            ((permit, lease), listener.accept().await)
+        };
+        let (permit, accepted) = tokio::select! {
+            () = ready.closed() => return,
+            _ = summing_up.tick() => {
+                let lines = door.refusals.lock().sum_up(monotonic());
+                lines.iter().for_each(|line| warn!("{line}"));
+                continue;
+            }
+            next = next => next,
+        };
+        let (tcp, from) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                warn!("cluster listener: {error}");
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+        };
+        let (door, ready) = (Arc::clone(&door), ready.clone());
+        tokio::spawn(async move {
+            let _permit = permit;
+            match door.admit(tcp, from).await {
+                // A server that has stopped takes nothing.
+                Ok(connection) => drop(ready.send(Ok(connection)).await),
+                Err(refused) => door.refused(from, &refused),
+            }
+        });
+    }
+}
+
+struct Door {
+    credentials: Arc<Credentials>,
+    cluster: watch::Receiver<Arc<Cluster>>,
+    strangers: Arc<Semaphore>,
+    refusals: Mutex<Refusals>,
+}
+
+impl Door {
+    fn refused(&self, from: SocketAddr, why: &Refused) {
+        let line = self.refusals.lock().note(from.ip(), &why.to_string(), monotonic());
+        if let Some(line) = line {
+            warn!("{line}");
+        }
+    }
+
+    async fn admit(&self, tcp: TcpStream, from: SocketAddr) -> Result<Connection, Refused> {
+        let loaded = self.credentials.loaded().ok_or(Refused::NoCluster)?;
+        let handshake = tokio::time::timeout(HANDSHAKE_LIMIT, shake(tcp, &loaded));
+        let (stream, joins) = handshake.await.map_err(|_| Refused::Slow)??;
+        if joins {
+            return self.serve_briefly(stream, Caller::Stranger(from));
+        }
+        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let shown = shown.ok_or(subject::NoSubject)?;
+        match self.recognise(shown, &loaded) {
+            Ok((peer, cut)) => {
+                let _lease = match peer {
+                    Peer::Node(_) => None,
+                    Peer::Operator { .. } => Some(lease(Consumer::Admin)?),
+                };
+                Ok(Connection { stream, caller: Caller::Known(peer), cut, _permit: None, _lease })
+            }
+            Err(Refused::Removed(node)) => {
+                // Without a word it would take the cluster for gone, and so would its operator.
+                self.refused(from, &Refused::Removed(node));
+                self.serve_briefly(stream, Caller::Removed(node))
+            }
+            Err(refused) => Err(refused),
+        }
+    }
+
+    /// A connection for somebody who is no member.
+    fn serve_briefly(
+        &self,
+        stream: TlsStream<Socket>,
+        caller: Caller,
+    ) -> Result<Connection, Refused> {
+        let permit = Arc::clone(&self.strangers).try_acquire_owned();
+        let permit = permit.map_err(|_| Refused::Crowded)?;
+        let cut = tokio::time::sleep(STRANGER_LIMIT).boxed();
+        let _lease = Some(lease(Consumer::Joining)?);
+        Ok(Connection { stream, caller, cut, _permit: Some(permit), _lease })
+    }
+
+    /// Who shows this certificate, which the authority has vouched for; and when they must go.
+    fn recognise(
+        &self,
+        shown: &CertificateDer<'_>,
+        loaded: &Loaded,
+    ) -> Result<(Peer, BoxFuture<'static, ()>), Refused> {
+        let subject = Subject::of(shown)?;
+        if subject.cluster != loaded.card.cluster {
+            return Err(Refused::OtherCluster(subject.cluster));
+        }
+        let cut = match &subject.peer {
+            Peer::Node(node) => {
+                let node = *node;
+                if is_removed(&self.cluster.borrow(), node) {
+                    return Err(Refused::Removed(node));
+                }
+                let mut cluster = self.cluster.clone();
+                async move {
+                    // Without a sender the node is stopping, and the server ends connections.
+                    if cluster.wait_for(|known| is_removed(known, node)).await.is_err() {
+                        std::future::pending::<()>().await;
+                    }
+                    warn!("cluster connection of {node} ended: it is no member any more");
+                }
+                .boxed()
+            }
+            Peer::Operator { .. } => {
+                let validity = Validity::of(shown).ok_or(subject::NoSubject)?;
+                let serial = subject::serial_of(shown).ok_or(subject::NoSubject)?;
+                if self.cluster.borrow().is_revoked(&serial) {
+                    return Err(Refused::Revoked(subject.peer));
+                }
+                let (mut cluster, who) = (self.cluster.clone(), subject.peer.clone());
+                let revoked = async move {
+                    if cluster.wait_for(|known| known.is_revoked(&serial)).await.is_err() {
+                        std::future::pending::<()>().await;
+                    }
+                    warn!("cluster connection of {who} ended: its credentials were revoked");
+                };
+                let expired = tokio::time::sleep(validity.until.since(Timestamp::now()));
+                async move {
+                    tokio::select! {
+                        () = revoked => {}
+                        () = expired => {}
+                    }
+                }
+                .boxed()
+            }
+        };
+        Ok((subject.peer, cut))
+    }
+}
+
+fn lease(consumer: Consumer) -> Result<Lease, Refused> {
+    descriptors::try_lease(consumer).ok_or(Refused::NoDescriptor)
+}
+
+/// Numbers of members are given in order and never twice. A number that was not given yet, as far
+/// as is known here, belongs to a node that the others admitted a moment ago.
+fn is_removed(cluster: &Cluster, node: NodeId) -> bool {
+    node.0 < cluster.next_node && !cluster.members.contains_key(&node)
+}
+
+/// The handshake; true for a client that wants to join.
+async fn shake(tcp: TcpStream, loaded: &Loaded) -> io::Result<(TlsStream<Socket>, bool)> {
+    tcp.set_nodelay(true)?;
+    let start = LazyConfigAcceptor::new(Acceptor::default(), buffered(tcp)).await?;
+    let joins = start
+        .client_hello()
+        .alpn()
+        .is_some_and(|mut offered| offered.any(|protocol| protocol == JOIN_PROTOCOL));
+    let config = if joins { &loaded.joining } else { &loaded.server };
+    Ok((start.into_stream(Arc::clone(config)).await?, joins))
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.cut.poll_unpin(cx).is_ready() {
+            self.cut = std::future::ready(()).boxed();
+            let error = io::Error::new(io::ErrorKind::ConnectionAborted, "not welcome any more");
+            return Poll::Ready(Err(error));
+        }
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

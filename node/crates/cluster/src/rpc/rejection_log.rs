@@ -1,0 +1,110 @@
+//! What the log says of callers who are refused: the first one from a source at once, then one line
+//! per minute with their number. Pure.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use convoy_base::clock::Instant;
+
+/// Between two lines about the same source.
+pub(crate) const PERIOD: Duration = Duration::from_secs(60);
+/// Sources that are told apart; the others are one.
+const SOURCES: usize = 1024;
+
+/// Refusals that were not logged yet.
+#[derive(Debug, Default)]
+pub(crate) struct Refusals {
+    sources: HashMap<Option<IpAddr>, Silence>,
+}
+
+/// After a line about a source.
+#[derive(Debug)]
+struct Silence {
+    since: Instant,
+    count: u64,
+    last: String,
+}
+
+impl Refusals {
+    /// Notes a refusal; gives the line for the log, if it is time for one.
+    pub(crate) fn note(&mut self, from: IpAddr, reason: &str, now: Instant) -> Option<String> {
+        let is_known = self.sources.contains_key(&Some(from));
+        let source = (is_known || self.sources.len() < SOURCES).then_some(from);
+        if let Some(silence) = self.sources.get_mut(&source) {
+            silence.count += 1;
+            reason.clone_into(&mut silence.last);
+            return None;
+        }
+        let silence = Silence { since: now, count: 0, last: String::new() };
+        self.sources.insert(source, silence);
+        Some(format!("cluster connection from {} refused: {reason}", name(source)))
+    }
+
+    /// Lines about sources that were refused again since their last line. Sources that were not are
+    /// forgotten: the next refusal is logged at once.
+    pub(crate) fn sum_up(&mut self, now: Instant) -> Vec<String> {
+        let mut lines = Vec::new();
+        self.sources.retain(|source, silence| {
+            if now.saturating_duration_since(silence.since) < PERIOD {
+                return true;
+            }
+            let (count, from) = (silence.count, name(*source));
+            if count > 0 {
+                let last = std::mem::take(&mut silence.last);
+                lines.push(format!(
+                    "cluster connections from {from} refused {count} more times, lately: {last}"
+                ));
+            }
+            (silence.since, silence.count) = (now, 0);
+            count > 0
+        });
+        lines
+    }
+}
+
+fn name(source: Option<IpAddr>) -> String {
+    source.map_or_else(|| "further addresses".to_owned(), |address| address.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_base::clock::monotonic;
+
+    use super::*;
+
+    #[test]
+    fn the_first_refusal_of_a_source_is_logged_at_once_and_the_rest_are_counted() {
+        let (mut refusals, start) = (Refusals::default(), monotonic());
+        let [one, two] = ["192.0.2.1", "192.0.2.2"].map(|text| text.parse::<IpAddr>().unwrap());
+        let first = refusals.note(one, "no certificate", start).unwrap();
+        assert_eq!(first, "cluster connection from 192.0.2.1 refused: no certificate");
+        for _ in 0..500 {
+            assert_eq!(refusals.note(one, "no handshake in time", start), None);
+        }
+        assert!(refusals.note(two, "no certificate", start).is_some());
+        assert!(refusals.sum_up(start + PERIOD / 2).is_empty());
+        assert_eq!(
+            refusals.sum_up(start + PERIOD),
+            ["cluster connections from 192.0.2.1 refused 500 more times, lately: no handshake in \
+              time"]
+        );
+        // One that goes on is summed up; one that has stopped is forgotten.
+        assert!(refusals.note(two, "no certificate", start + PERIOD).is_some());
+        assert!(refusals.note(one, "no certificate", start + PERIOD).is_none());
+        assert_eq!(refusals.sum_up(start + PERIOD * 2).len(), 1);
+        assert!(refusals.sum_up(start + PERIOD * 3).is_empty());
+        assert!(refusals.note(one, "no certificate", start + PERIOD * 3).is_some());
+    }
+
+    #[test]
+    fn sources_beyond_the_bound_are_one() {
+        let (mut refusals, now) = (Refusals::default(), monotonic());
+        let lines = (0..SOURCES as u32 + 100)
+            .filter_map(|n| refusals.note(IpAddr::from(n.to_be_bytes()), "no certificate", now));
+        let lines: Vec<String> = lines.collect();
+        assert_eq!(lines.len(), SOURCES + 1);
+        assert!(lines[SOURCES].contains("from further addresses"), "{}", lines[SOURCES]);
+        assert!(refusals.sum_up(now + PERIOD)[0].contains("refused 99 more times"));
+    }
+}

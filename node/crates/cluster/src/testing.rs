@@ -1,0 +1,425 @@
+//! Several nodes in one process, over real connections that tests can cut.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, NodeId};
+use convoy_state::api::{self, Groups as _, Meta as _, Propose as _, ReportError};
+use convoy_state::meta::model::{Change, Changed, Description, Identity};
+use convoy_state::model::GroupFigures;
+use convoy_store as queue;
+use convoy_store::db::database::Sizes;
+use convoy_store::raft::group::Timing;
+use convoy_store::{Queue, QueueError, QueueOptions};
+use futures_util::future::BoxFuture;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use parking_lot::Mutex;
+use tempfile::TempDir;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinHandle};
+use tokio_stream::wrappers::TcpListenerStream;
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::limits::{Driver, Surroundings};
+use crate::membership::reconciler::{Collecting, Sending, Steward};
+use crate::rpc::transport::{Dial, Io, Transport};
+
+/// Long enough for a busy machine; tests wait for events, not for this.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(20);
+
+/// Slower than in production: elections that a busy machine causes are not what is tested.
+const TIMING: Timing = Timing { heartbeat_ms: 100, election_min_ms: 500, election_max_ms: 900 };
+
+/// Connections between nodes.
+#[derive(Default)]
+struct Net {
+    state: Mutex<NetState>,
+}
+
+#[derive(Default)]
+struct NetState {
+    cut: HashSet<(NodeId, NodeId)>,
+    open: HashMap<(NodeId, NodeId), Vec<AbortHandle>>,
+    /// How often a node was dialled.
+    dialled: HashMap<NodeId, u64>,
+}
+
+struct NetDial {
+    net: Arc<Net>,
+    from: NodeId,
+}
+
+impl Dial for NetDial {
+    fn dial(&self, node: NodeId, address: String) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
+        let (net, from) = (Arc::clone(&self.net), self.from);
+        Box::pin(async move {
+            *net.state.lock().dialled.entry(node).or_default() += 1;
+            if net.state.lock().cut.contains(&(from, node)) {
+                return Err(io::ErrorKind::HostUnreachable.into());
+            }
+            let mut far = TcpStream::connect(address).await?;
+            far.set_nodelay(true)?;
+            let (near, mut other) = tokio::io::duplex(1 << 20);
+            let copying = tokio::spawn(async move {
+                let _ended = tokio::io::copy_bidirectional(&mut far, &mut other).await;
+            });
+            let mut state = net.state.lock();
+            state.open.entry((from, node)).or_default().push(copying.abort_handle());
+            Ok(Box::new(near) as Box<dyn Io>)
+        })
+    }
+}
+
+/// A request of which nothing comes.
+fn silence() -> Body {
+    let frames = futures_util::stream::pending::<Result<Frame<Bytes>, Status>>();
+    Body::new(StreamBody::new(frames))
+}
+
+struct NothingSent;
+
+impl Sending for NothingSent {
+    fn idle(&self, _: GroupId) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+}
+
+/// Nodes that cannot write accounting files.
+#[derive(Default)]
+pub(crate) struct Hindered {
+    pub(crate) nodes: Mutex<HashSet<NodeId>>,
+    /// How often one of them was asked.
+    pub(crate) asked: AtomicUsize,
+}
+
+impl Collecting for Hindered {
+    fn hindrance(&self, node: NodeId) -> BoxFuture<'_, Option<String>> {
+        let is_hindered = self.nodes.lock().contains(&node);
+        self.asked.fetch_add(usize::from(is_hindered), Ordering::Relaxed);
+        Box::pin(std::future::ready(is_hindered.then(|| "its disk is full".to_owned())))
+    }
+}
+
+/// A node at work.
+pub(crate) struct Running {
+    pub(crate) queue: Arc<Queue>,
+    pub(crate) steward: Arc<Steward>,
+    pub(crate) limits: Arc<Driver>,
+    limiting: JoinHandle<()>,
+    stop: watch::Sender<bool>,
+    server: JoinHandle<()>,
+    _description: watch::Sender<Option<Description>>,
+}
+
+/// All nodes and what is between them.
+pub(crate) struct World {
+    dir: TempDir,
+    net: Arc<Net>,
+    addresses: BTreeMap<NodeId, String>,
+    /// Calls between nodes so far, by path.
+    calls: Arc<Mutex<BTreeMap<String, u64>>>,
+    /// Nodes that take no entries.
+    stuck: Arc<Mutex<HashSet<NodeId>>>,
+    pub(crate) hindered: Arc<Hindered>,
+    pub(crate) nodes: BTreeMap<NodeId, Running>,
+    partitions: u32,
+}
+
+impl World {
+    /// A cluster of one node.
+    pub(crate) async fn founded(partitions: u32) -> Self {
+        let mut world = Self {
+            dir: TempDir::new().unwrap(),
+            net: Arc::default(),
+            addresses: BTreeMap::new(),
+            calls: Arc::default(),
+            stuck: Arc::default(),
+            hindered: Arc::default(),
+            nodes: BTreeMap::new(),
+            partitions,
+        };
+        let first = NodeId(1);
+        world.start(first).await;
+        let identity = Identity {
+            id: "test".to_owned(),
+            authority_certificate_pem: String::new(),
+            authority_key_pem: String::new(),
+            founded_at: Timestamp::now(),
+            other: None,
+        };
+        let description = world.describe(first);
+        let found = Change::found(&identity, first, &description);
+        assert_eq!(world.queue(first).change(found).await, Ok(Changed::Number(1)));
+        world
+    }
+
+    /// A cluster of `count` nodes in which every group is where it belongs.
+    pub(crate) async fn of(count: u64, partitions: u32) -> Self {
+        let mut world = Self::founded(partitions).await;
+        for _ in 1..count {
+            world.join().await;
+        }
+        world.settled().await;
+        world
+    }
+
+    fn describe(&self, node: NodeId) -> Description {
+        Description { address: self.addresses[&node].clone(), level: 1, ..Description::default() }
+    }
+
+    pub(crate) fn queue(&self, node: NodeId) -> &Arc<Queue> {
+        &self.nodes[&node].queue
+    }
+
+    pub(crate) fn ids(&self) -> Vec<NodeId> {
+        self.nodes.keys().copied().collect()
+    }
+
+    /// Admits a node and starts it.
+    pub(crate) async fn join(&mut self) -> NodeId {
+        self.join_for(None).await
+    }
+
+    /// The same, in the place of a member that is lost.
+    pub(crate) async fn join_for(&mut self, lost: Option<NodeId>) -> NodeId {
+        let hash = rand::random();
+        let expires = Timestamp::now() + PATIENCE;
+        let any = self.nodes.values().next().unwrap().queue.clone();
+        assert_eq!(any.change(Change::add_token(hash, expires, lost)).await, Ok(Changed::Done));
+        // The address is known once the node listens; it says so itself.
+        let admitted = any.change(Change::admit(hash, hash, "127.0.0.1:1", "", 1, "")).await;
+        let Ok(Changed::Number(number)) = admitted else { panic!("{admitted:?}") };
+        self.start(NodeId(number)).await;
+        // The leader of the group may change meanwhile; a description may be repeated.
+        loop {
+            let described = Change::describe(NodeId(number), &self.describe(NodeId(number)));
+            match any.change(described).await {
+                Err(ReportError::LostLeadership) => {}
+                result => break assert_eq!(result, Ok(Changed::Done)),
+            }
+        }
+        NodeId(number)
+    }
+
+    /// The directory of a node's store.
+    pub(crate) fn store(&self, node: NodeId) -> std::path::PathBuf {
+        self.dir.path().join(node.to_string())
+    }
+
+    fn options(&self, node: NodeId, peers: Arc<Transport>) -> QueueOptions {
+        QueueOptions {
+            node,
+            peers,
+            founder: node == NodeId(1),
+            sizes: Sizes { log_bytes: 4 << 20, ..convoy_store::db::testing::SIZES },
+            timing: TIMING,
+            commit_timeout: Duration::from_secs(20),
+            ..convoy_store::testing::options(&self.store(node), self.partitions)
+        }
+    }
+
+    /// Lets a node that does not run go on without the others.
+    pub(crate) async fn survive(&self, node: NodeId) -> Result<(), QueueError> {
+        let dial = NetDial { net: Arc::clone(&self.net), from: node };
+        queue::survive(self.options(node, Transport::new(Arc::new(dial)))).await
+    }
+
+    /// Starts a node, or starts it again on its disk and at its address.
+    pub(crate) async fn start(&mut self, node: NodeId) {
+        let wanted = self.addresses.get(&node).cloned();
+        let listener = TcpListener::bind(wanted.as_deref().unwrap_or("127.0.0.1:0")).await.unwrap();
+        self.addresses.insert(node, listener.local_addr().unwrap().to_string());
+        let dial = NetDial { net: Arc::clone(&self.net), from: node };
+        let peers = Transport::new(Arc::new(dial));
+        if queue::repair::rebuild::is_rebuilding(&self.store(node)) {
+            api::Peers::learn(&*peers, &self.addresses);
+        }
+        let queue = Queue::open(self.options(node, peers.clone())).await.unwrap();
+        let (meta, work) = (queue.clone(), queue.clone());
+        let limits = Surroundings { meta, work, peers, partitions: self.partitions };
+        let limits = Driver::new(limits);
+        let limiting = tokio::spawn(Arc::clone(&limits).run());
+        let (calls, stuck) = (Arc::clone(&self.calls), Arc::clone(&self.stuck));
+        let count = move |request: tonic::codegen::http::Request<Body>| {
+            let path = request.uri().path().to_owned();
+            let takes_nothing = path.ends_with("/Append") && stuck.lock().contains(&node);
+            *calls.lock().entry(path).or_default() += 1;
+            if takes_nothing { request.map(|_| silence()) } else { request }
+        };
+        let router = tonic::transport::Server::builder()
+            .layer(tower::util::MapRequestLayer::new(count))
+            .add_service(queue.peer_service())
+            .add_service(limits.service());
+        let server = tokio::spawn(async move {
+            let _ended = router.serve_with_incoming(TcpListenerStream::new(listener)).await;
+        });
+        let (told, description) = watch::channel(Some(self.describe(node)));
+        let steward = Arc::new(Steward {
+            meta: queue.clone(),
+            groups: queue.clone(),
+            sending: Arc::new(NothingSent),
+            collecting: Arc::clone(&self.hindered) as Arc<dyn Collecting>,
+            handing: Mutex::default(),
+            description,
+        });
+        let (stop, stopped) = watch::channel(false);
+        tokio::spawn(Arc::clone(&steward).run(stopped));
+        let _description = told;
+        let running = Running { queue, steward, limits, limiting, stop, server, _description };
+        self.nodes.insert(node, running);
+    }
+
+    /// Ends the steward of a node, as a node does that is about to stop.
+    pub(crate) fn end_steward(&self, node: NodeId) {
+        self.nodes[&node].stop.send_replace(true);
+    }
+
+    /// Lets a node that does not run listen elsewhere when it is started again.
+    pub(crate) fn forget_address(&mut self, node: NodeId) {
+        self.addresses.remove(&node);
+    }
+
+    /// Ends a node without a word to the others.
+    pub(crate) async fn kill(&mut self, node: NodeId) {
+        let running = self.nodes.remove(&node).unwrap();
+        running.stop.send_replace(true);
+        running.server.abort();
+        running.limiting.abort();
+        for other in self.addresses.keys() {
+            self.drop_connections(*other, node);
+            self.drop_connections(node, *other);
+        }
+        running.queue.shutdown().await;
+        // A hand-over that is under way ends by itself, and has the database open until then.
+        while !running.steward.handing.lock().is_empty() {
+            tokio::time::sleep(POLL).await;
+        }
+        drop(running);
+    }
+
+    fn drop_connections(&self, from: NodeId, to: NodeId) {
+        let open = self.net.state.lock().open.remove(&(from, to)).unwrap_or_default();
+        for connection in open {
+            connection.abort();
+        }
+    }
+
+    /// Lets a node take no entries from now on. It answers heartbeats, and takes snapshots.
+    pub(crate) fn stick(&self, node: NodeId) {
+        self.stuck.lock().insert(node);
+        for other in self.addresses.keys() {
+            self.drop_connections(*other, node);
+        }
+    }
+
+    /// Cuts what goes from `from` to `to`: calls fail, open ones break.
+    pub(crate) fn cut(&self, from: NodeId, to: NodeId) {
+        self.net.state.lock().cut.insert((from, to));
+        self.drop_connections(from, to);
+    }
+
+    /// How often others have tried to connect to a node so far.
+    pub(crate) fn dialled(&self, node: NodeId) -> u64 {
+        self.net.state.lock().dialled.get(&node).copied().unwrap_or_default()
+    }
+
+    /// Calls so far whose path ends so.
+    pub(crate) fn calls(&self, end: &str) -> u64 {
+        let calls = self.calls.lock();
+        calls.iter().filter(|(path, _)| path.ends_with(end)).map(|(_, count)| count).sum()
+    }
+
+    /// Cuts a node off from all others.
+    pub(crate) fn isolate(&self, node: NodeId) {
+        for other in self.addresses.keys().filter(|other| **other != node) {
+            self.cut(node, *other);
+            self.cut(*other, node);
+        }
+    }
+
+    /// Lets everybody reach everybody again.
+    pub(crate) fn heal(&self) {
+        self.net.state.lock().cut.clear();
+    }
+
+    pub(crate) fn groups(&self) -> Vec<GroupId> {
+        (0..self.partitions + GroupId::FIRST_PARTITION).map(GroupId).collect()
+    }
+
+    pub(crate) fn figures(&self, node: NodeId, group: GroupId) -> GroupFigures {
+        let figures = self.queue(node).figures();
+        figures.into_iter().find(|figures| figures.group == group).unwrap()
+    }
+
+    /// The node that says of itself that it leads in the latest term, if one of those that run
+    /// does.
+    pub(crate) fn leader(&self, group: GroupId) -> Option<NodeId> {
+        let nodes = self.nodes.iter();
+        let leading = nodes.filter_map(|(node, running)| {
+            let leads = running.queue.leader(group) == Some(*node);
+            leads.then_some(()).and_then(|()| Some((running.queue.leads(group)?, *node)))
+        });
+        leading.max().map(|(_, node)| node)
+    }
+
+    /// Waits until every group has the members that it should have, and a leader.
+    pub(crate) async fn settled(&self) {
+        let first = *self.nodes.keys().next().unwrap();
+        self.until("all groups are where they belong", || {
+            let cluster = self.queue(first).cluster().borrow().clone();
+            self.groups().iter().all(|group| {
+                let reached = cluster.placement.get(group).is_some_and(|placement| {
+                    placement.reached && placement.voters.len() == self.addresses.len().min(3)
+                });
+                reached && self.leader(*group).is_some()
+            })
+        })
+        .await;
+    }
+
+    /// Waits until all running replicas of all groups have applied the same.
+    pub(crate) async fn converged(&self) {
+        self.until("all replicas have applied the same", || {
+            self.groups().iter().all(|group| {
+                let applied: HashSet<u64> =
+                    self.ids().iter().map(|node| self.figures(*node, *group).applied).collect();
+                applied.len() == 1
+            })
+        })
+        .await;
+    }
+
+    pub(crate) async fn until(&self, what: &str, holds: impl Fn() -> bool) {
+        let waiting = async {
+            while !holds() {
+                tokio::time::sleep(POLL).await;
+            }
+        };
+        if tokio::time::timeout(PATIENCE, waiting).await.is_err() {
+            for node in self.ids() {
+                for figures in self.queue(node).figures() {
+                    eprintln!("{node}: {figures:?}");
+                }
+            }
+            panic!("in {PATIENCE:?} not: {what}");
+        }
+    }
+
+    /// Waits until another node than `node` leads `group`.
+    pub(crate) async fn led_by_another(&self, group: GroupId, node: NodeId) -> NodeId {
+        self.until("another node leads", || {
+            self.leader(group).is_some_and(|leader| leader != node)
+        })
+        .await;
+        self.leader(group).unwrap()
+    }
+}

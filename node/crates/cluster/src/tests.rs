@@ -1,0 +1,762 @@
+mod accept;
+mod repair;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, Locator, NodeId};
+use convoy_message::outcome::Class;
+use convoy_state::api::{
+    Groups, Inbox as _, Inspect, Meta as _, Propose as _, ReportError, Work as _,
+};
+use convoy_state::meta::model::{Change, Changed, Placement, Standing};
+use convoy_state::meta::pause::{Switch, SwitchChange, Switched, Turn};
+use convoy_state::model::{Accepted, GroupFigures, Moved, SubmitError};
+use convoy_state::testing;
+use futures_util::future::{BoxFuture, poll_immediate};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::membership::reconciler::{Sending, Steward};
+use crate::testing::World;
+
+const BOTH: usize = 2;
+
+async fn submit(world: &World, node: NodeId, id: u128) -> Result<Accepted, SubmitError> {
+    let body = Bytes::from(format!("Subject: {id}\r\n\r\nhello\r\n"));
+    let submission = testing::submission(id, &["rcpt@one.example"], body);
+    world.queue(node).submit(submission).await
+}
+
+/// Waits until the leaders have exactly these messages: a group may be changing its leader.
+async fn has_stored(world: &World, expected: &BTreeSet<u128>) {
+    let mut last = BTreeSet::new();
+    for _ in 0..200 {
+        last = stored(world).await;
+        if last == *expected {
+            return;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+    assert_eq!(last, *expected);
+}
+
+/// Ids of all messages that the leaders have.
+async fn stored(world: &World) -> BTreeSet<u128> {
+    let mut ids = BTreeSet::new();
+    for node in world.ids() {
+        let page = world.queue(node).page(None, 100_000).await;
+        ids.extend(page.into_iter().map(|stored| stored.envelope.id.0));
+    }
+    ids
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_node_grows_to_three_and_survives_the_loss_of_any() {
+    let mut world = World::founded(2).await;
+    let mut accepted = BTreeSet::new();
+    assert!(submit(&world, NodeId(1), 1).await.is_ok());
+    accepted.insert(1);
+    for _ in 0..BOTH {
+        world.join().await;
+    }
+    world.settled().await;
+    let mut next = 2;
+    for node in world.ids() {
+        assert!(submit(&world, node, next).await.is_ok(), "on {node}");
+        accepted.insert(next);
+        next += 1;
+    }
+    world.converged().await;
+    has_stored(&world, &accepted).await;
+    for victim in world.ids() {
+        let led: Vec<GroupId> =
+            world.groups().into_iter().filter(|g| world.leader(*g) == Some(victim)).collect();
+        world.kill(victim).await;
+        for group in led {
+            world.led_by_another(group, victim).await;
+        }
+        for node in world.ids() {
+            assert!(submit(&world, node, next).await.is_ok(), "on {node} without {victim}");
+            accepted.insert(next);
+            next += 1;
+        }
+        world.start(victim).await;
+        world.settled().await;
+        world.converged().await;
+        has_stored(&world, &accepted).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn heartbeats_of_all_groups_go_together() {
+    const WATCHED: std::time::Duration = std::time::Duration::from_secs(3);
+    let world = World::of(3, 8).await;
+    let terms = || {
+        let terms = world.groups().into_iter().map(|group| world.figures(NodeId(1), group).term);
+        terms.collect::<Vec<_>>()
+    };
+    let (before, beats) = (terms(), world.calls("/Beat"));
+    tokio::time::sleep(WATCHED).await;
+    let beats = world.calls("/Beat") - beats;
+    assert_eq!(terms(), before, "nobody may be taken for dead");
+    // Five in a second to each of two others, where ten groups would need a hundred.
+    let ways = 3 * 2;
+    let together = ways * 5 * WATCHED.as_secs();
+    assert!(beats > together / 4, "{beats} calls keep no leader");
+    assert!(beats < together * 2, "{beats} calls where {together} are enough");
+    assert_eq!(world.calls("/AppendOne"), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_without_a_majority_neither_accepts_nor_sends() {
+    let world = World::of(3, 1).await;
+    let group = GroupId::partition(0);
+    let old = world.leader(group).unwrap();
+    let term = world.queue(old).leads(group).unwrap();
+    let at = submit(&world, old, 1).await.unwrap().locator;
+    assert!(world.queue(old).may_send(group, term));
+    world.isolate(old);
+    let new = world.led_by_another(group, old).await;
+    assert!(!world.queue(old).may_send(group, term), "two nodes may send");
+    let refused = submit(&world, old, 2).await;
+    assert!(matches!(refused, Err(SubmitError::NoQuorum | SubmitError::Unknown)), "{refused:?}");
+    // The new leader goes on with what the old one had accepted.
+    let other = world.queue(new);
+    let new_term = other.leads(group).unwrap();
+    assert!(new_term > term);
+    assert_eq!(other.load(at).await.unwrap().waiting.len(), 1);
+    let done = testing::report(at, vec![testing::result(0, Class::Delivered)]);
+    assert_eq!(other.report(new_term, &done).await, Ok(()));
+    world.heal();
+    let late = world.queue(old).report(term, &done).await;
+    assert_eq!(late, Err(ReportError::LostLeadership), "the report of an old leader");
+    world.converged().await;
+    for node in world.ids() {
+        assert!(world.queue(node).load(at).await.is_none(), "{node} has the message still");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_is_stored_once_whoever_is_asked_again() {
+    let world = World::of(3, 1).await;
+    let group = GroupId::partition(0);
+    let leader = world.leader(group).unwrap();
+    let first = submit(&world, leader, 7).await.unwrap();
+    for node in world.ids() {
+        let body = Bytes::from_static(b"Subject: x\r\n\r\nhello\r\n");
+        let again = testing::submission(7, &["rcpt@one.example"], body);
+        let accepted = world.queue(node).submit(again).await.unwrap();
+        // At commit nobody knows whether it was there; the state does.
+        assert_eq!(accepted.locator.group, first.locator.group);
+    }
+    world.converged().await;
+    has_stored(&world, &BTreeSet::from([7])).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn long_messages_go_to_the_leader_in_pieces() {
+    let world = World::of(3, 1).await;
+    let leader = world.leader(GroupId::partition(0)).unwrap();
+    let other = world.ids().into_iter().find(|node| *node != leader).unwrap();
+    let body: Bytes = (0..3 << 20).map(|i: u32| u8::try_from(i % 251).unwrap()).collect();
+    let submission = testing::submission(5, &["rcpt@one.example"], body.clone());
+    let at = world.queue(other).submit(submission).await.unwrap().locator;
+    assert_eq!(world.queue(leader).body(at).await, Some(body.clone()));
+    world.converged().await;
+    for node in world.ids() {
+        assert_eq!(world.queue(node).body(at).await.as_ref(), Some(&body), "on {node}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_missed_what_is_purged_gets_a_snapshot() {
+    let mut world = World::of(3, 1).await;
+    let group = GroupId::partition(0);
+    let behind = world.ids().into_iter().find(|n| world.leader(group) != Some(*n)).unwrap();
+    world.kill(behind).await;
+    let leader = world.leader(group).unwrap();
+    let big = Bytes::from(vec![b'x'; 200 << 10]);
+    let mut accepted = BTreeSet::new();
+    let mut kept: Option<Locator> = None;
+    // More than is kept for one that was there a moment ago.
+    for id in 1..=100 {
+        let submission = testing::submission(id, &["rcpt@one.example"], big.clone());
+        kept = Some(world.queue(leader).submit(submission).await.unwrap().locator);
+        accepted.insert(id);
+    }
+    let first = || world.figures(leader, group).first;
+    world.queue(leader).bound_logs().await;
+    world
+        .until("the log is purged", || {
+            let queue = world.queue(leader).clone();
+            tokio::spawn(async move { queue.bound_logs().await });
+            first() > 20
+        })
+        .await;
+    world.start(behind).await;
+    world.settled().await;
+    world.converged().await;
+    assert!(world.figures(behind, group).first > 20, "it got entries, not a snapshot");
+    assert_eq!(world.queue(behind).body(kept.unwrap()).await, Some(big));
+    // It can lead with what it got.
+    let steward = world.nodes[&leader].steward.clone();
+    if world.leader(group) == Some(leader) {
+        world
+            .until("it can follow", || world.queue(leader).successors(group).contains(&behind))
+            .await;
+        steward.hand_over(group, behind).await.unwrap();
+        world.until("it leads", || world.leader(group) == Some(behind)).await;
+    }
+    has_stored(&world, &accepted).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_takes_no_entries_does_not_keep_them_with_its_leader() {
+    let world = World::of(3, 1).await;
+    let group = GroupId::partition(0);
+    let leader = world.leader(group).unwrap();
+    world.end_steward(leader);
+    world.stick(world.ids().into_iter().find(|node| *node != leader).unwrap());
+    let before = world.figures(leader, group).last;
+    // More than is kept for one that answers.
+    let big = Bytes::from(vec![b'x'; 200 << 10]);
+    for id in 1..=100 {
+        let submission = testing::submission(id, &["rcpt@one.example"], big.clone());
+        assert!(world.queue(leader).submit(submission).await.is_ok());
+    }
+    world.until("the log is purged", || world.figures(leader, group).first > before + 10).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drained_node_leads_nothing_and_a_removed_one_is_forgotten() {
+    let mut world = World::of(3, 2).await;
+    let (first, second, third) = (NodeId(1), NodeId(2), NodeId(3));
+    let change = |change| {
+        let queue = world.queue(third).clone();
+        async move { queue.change(change).await }
+    };
+    let drain = Change::set_standing(first, Standing::Draining);
+    assert_eq!(change(drain).await, Ok(Changed::Done));
+    world
+        .until("it leads nothing", || {
+            world.groups().iter().all(|g| world.leader(*g).is_some_and(|leader| leader != first))
+        })
+        .await;
+    assert!(submit(&world, first, 1).await.is_ok(), "it forwards what it is given");
+    let undrain = Change::set_standing(first, Standing::Active);
+    assert_eq!(change(undrain).await, Ok(Changed::Done));
+    let fourth = world.join().await;
+    let remove = Change::set_standing(second, Standing::Removing);
+    assert_eq!(world.queue(third).change(remove).await, Ok(Changed::Done));
+    world
+        .until("it is forgotten", || {
+            !world.queue(third).cluster().borrow().members.contains_key(&second)
+        })
+        .await;
+    world.kill(second).await;
+    for node in [first, third, fourth] {
+        let id = 100 + u128::from(node.0);
+        assert!(submit(&world, node, id).await.is_ok(), "on {node}");
+    }
+    for group in world.groups() {
+        let leader = world.leader(group).unwrap();
+        let voters = world.figures(leader, group).voters;
+        assert_eq!(voters, BTreeSet::from([first, third, fourth]), "{group}");
+    }
+    has_stored(&world, &BTreeSet::from([1, 101, 103, 104])).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_node_takes_the_replicas_of_a_lost_one() {
+    let mut world = World::of(3, 2).await;
+    let lost = NodeId(2);
+    assert!(submit(&world, NodeId(1), 1).await.is_ok());
+    world.converged().await;
+    world.kill(lost).await;
+    let new = world.join_for(Some(lost)).await;
+    let any = NodeId(3);
+    world
+        .until("the lost one is forgotten", || {
+            !world.queue(any).cluster().borrow().members.contains_key(&lost)
+        })
+        .await;
+    for group in world.groups() {
+        let leader = world.leader(group).unwrap();
+        let voters = world.figures(leader, group).voters;
+        assert_eq!(voters, BTreeSet::from([NodeId(1), any, new]), "{group}");
+    }
+    has_stored(&world, &BTreeSet::from([1])).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_a_replica_of_a_group_knows_who_leads_it() {
+    let mut world = World::of(4, 4).await;
+    let all_know = |world: &World| {
+        let knows = |group: GroupId| {
+            let leader = world.leader(group);
+            world.ids().iter().all(|node| world.queue(*node).leader(group) == leader)
+        };
+        world.groups().into_iter().all(knows)
+    };
+    world.until("every node knows every leader", || all_know(&world)).await;
+    let cluster = world.queue(NodeId(1)).cluster().borrow().clone();
+    let lacks = |node: &NodeId, group: &GroupId| !cluster.placement[group].names(*node);
+    let pairs =
+        world.ids().into_iter().flat_map(|n| world.groups().into_iter().map(move |g| (n, g)));
+    let (without, group) = pairs.into_iter().find(|(node, group)| lacks(node, group)).unwrap();
+    assert!(submit(&world, without, 1).await.is_ok());
+    let old = world.leader(group).unwrap();
+    world.kill(old).await;
+    let new = world.led_by_another(group, old).await;
+    world
+        .until("it hears of the new leader", || world.queue(without).leader(group) == Some(new))
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mail_goes_to_other_partitions_while_one_has_no_majority() {
+    let mut world = World::of(5, 3).await;
+    let stuck = GroupId::partition(0);
+    let leader = world.leader(stuck).unwrap();
+    let voters = world.figures(leader, stuck).voters;
+    let stranger = world.ids().into_iter().find(|node| !voters.contains(node)).unwrap();
+    for voter in voters.into_iter().filter(|voter| *voter != leader) {
+        world.kill(voter).await;
+    }
+    let left = world.ids();
+    let is_known = |node: NodeId, group: &GroupFigures| {
+        let answering = group.voters.iter().filter(|voter| left.contains(voter)).count();
+        // A learner of the meta group goes on hearing a leader that has lost its voters.
+        answering * 2 > group.voters.len() || group.learners.contains(&node) || !group.is_led(node)
+    };
+    world
+        .until("everybody knows which groups have no majority", || {
+            let knows = |node: &NodeId| {
+                world.queue(*node).figures().iter().all(|group| is_known(*node, group))
+            };
+            left.iter().all(knows)
+        })
+        .await;
+    for turn in 0..6_u128 {
+        // Partitions take turns by the time in the id.
+        let id = ((turn * 500) << 80) | (turn + 1);
+        assert!(submit(&world, leader, id).await.is_ok(), "at turn {turn}");
+    }
+    world
+        .until("nobody is said to lead it", || world.queue(stranger).leader(stuck).is_none())
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn attempts_and_retry_times_stay_as_they_were_after_a_takeover() {
+    let mut world = World::of(3, 1).await;
+    let group = GroupId::partition(0);
+    let old = world.leader(group).unwrap();
+    let at = submit(&world, old, 1).await.unwrap().locator;
+    let term = world.queue(old).leads(group).unwrap();
+    let deferred = testing::report(at, vec![testing::result(0, Class::Deferred)]);
+    assert_eq!(world.queue(old).report(term, &deferred).await, Ok(()));
+    let before = world.queue(old).load(at).await.unwrap().waiting;
+    world.kill(old).await;
+    let new = world.led_by_another(group, old).await;
+    let after = world.queue(new).load(at).await.unwrap().waiting;
+    assert_eq!(after, before);
+    assert_eq!(after[0].attempts, 1);
+    assert_eq!(after[0].due, Timestamp(1_000_000));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_comes_back_elsewhere_is_found_again() {
+    let mut world = World::of(3, 1).await;
+    let moved = NodeId(2);
+    world.kill(moved).await;
+    world.forget_address(moved);
+    world.start(moved).await;
+    assert!(submit(&world, NodeId(1), 1).await.is_ok());
+    // Entries reach it only when the others have learnt where it is.
+    world.settled().await;
+    world.converged().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn accounting_goes_back_only_to_a_node_that_can_write() {
+    let world = World::of(3, 1).await;
+    let group = GroupId::ACCOUNTING;
+    let placed = world.queue(NodeId(1)).cluster().borrow().placement[&group].voters.clone();
+    let (preferred, other) = (placed[0], placed[1]);
+    world.until("the preferred node leads", || world.leader(group) == Some(preferred)).await;
+    world.hindered.nodes.lock().insert(preferred);
+    let steward = world.nodes[&preferred].steward.clone();
+    world
+        .until("the other can follow", || world.queue(preferred).successors(group).contains(&other))
+        .await;
+    steward.hand_over(group, other).await.unwrap();
+    world.until("the preferred node is asked", || world.hindered.asked.load(Relaxed) > 1).await;
+    assert_eq!(world.leader(group), Some(other), "it cannot write");
+    world.hindered.nodes.lock().clear();
+    world.until("it leads again", || world.leader(group) == Some(preferred)).await;
+}
+
+/// Sessions that end when the test says so.
+struct Slow(watch::Receiver<bool>);
+
+impl Sending for Slow {
+    fn idle(&self, _: GroupId) -> BoxFuture<'_, ()> {
+        let mut ended = self.0.clone();
+        Box::pin(async move {
+            let _ = ended.wait_for(|ended| *ended).await;
+        })
+    }
+}
+
+/// Another steward of the same node.
+fn like(own: &Steward) -> Steward {
+    Steward {
+        meta: Arc::clone(&own.meta),
+        groups: Arc::clone(&own.groups),
+        sending: Arc::clone(&own.sending),
+        collecting: Arc::clone(&own.collecting),
+        handing: Mutex::default(),
+        description: own.description.clone(),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hand_over_goes_on_when_the_one_who_asked_for_it_has_gone() {
+    let world = World::of(3, 1).await;
+    let group = GroupId::partition(0);
+    let leader = world.leader(group).unwrap();
+    world.end_steward(leader);
+    let queue = world.queue(leader);
+    world.until("another can follow", || !queue.successors(group).is_empty()).await;
+    let next = queue.successors(group)[0];
+    let (end, ended) = watch::channel(false);
+    let sending = Arc::new(Slow(ended));
+    let steward = Arc::new(Steward { sending, ..like(&world.nodes[&leader].steward) });
+    let term = queue.leads(group).unwrap();
+    {
+        let mut given_up = Box::pin(steward.hand_over(group, next));
+        assert!(poll_immediate(&mut given_up).await.is_none());
+        world.until("nothing new begins", || !queue.may_begin(group, term)).await;
+    }
+    end.send_replace(true);
+    world.led_by_another(group, leader).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_with_slow_sessions_does_not_hold_up_others_that_are_handed_over() {
+    let world = World::of(3, 4).await;
+    let led = |node: &NodeId| {
+        world.groups().iter().filter(|group| world.leader(**group) == Some(*node)).count()
+    };
+    // Six groups on three nodes.
+    let node = world.ids().into_iter().max_by_key(led).unwrap();
+    world.end_steward(node);
+    let drain = Change::set_standing(node, Standing::Draining);
+    assert_eq!(world.queue(node).change(drain).await, Ok(Changed::Done));
+    let (end, ended) = watch::channel(false);
+    let sending = Arc::new(Slow(ended));
+    let steward = Arc::new(Steward { sending, ..like(&world.nodes[&node].steward) });
+    let (_stop, stopped) = watch::channel(false);
+    tokio::spawn(Arc::clone(&steward).run(stopped));
+    world.until("two are handed over", || steward.handing.lock().len() >= 2).await;
+    end.send_replace(true);
+    world.until("it leads nothing", || led(&node) == 0).await;
+}
+
+/// The groups of a node whose disk does not answer: nothing that others commit is applied.
+struct Hanging(Arc<dyn Groups>);
+
+impl Groups for Hanging {
+    fn figures(&self) -> Vec<GroupFigures> {
+        let hanging = |figures: GroupFigures| GroupFigures { applied: 0, ..figures };
+        self.0.figures().into_iter().map(hanging).collect()
+    }
+
+    fn successors(&self, group: GroupId) -> Vec<NodeId> {
+        self.0.successors(group)
+    }
+
+    fn move_to(&self, group: GroupId, to: Placement) -> BoxFuture<'_, Result<Moved, String>> {
+        self.0.move_to(group, to)
+    }
+
+    fn retire(&self, group: GroupId) -> bool {
+        self.0.retire(group)
+    }
+
+    fn resume(&self, group: GroupId) {
+        self.0.resume(group);
+    }
+
+    fn transfer(&self, group: GroupId, to: NodeId) -> BoxFuture<'_, Result<(), String>> {
+        self.0.transfer(group, to)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_disk_does_not_answer_gives_way() {
+    let world = World::of(3, 1).await;
+    let group = GroupId::partition(0);
+    let leader = world.leader(group).unwrap();
+    world.end_steward(leader);
+    let own = &world.nodes[&leader].steward;
+    let groups = Arc::new(Hanging(Arc::clone(&own.groups)));
+    let steward = Arc::new(Steward { groups, ..like(own) });
+    let (_stop, stopped) = watch::channel(false);
+    tokio::spawn(steward.run(stopped));
+    world.led_by_another(group, leader).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_groups_are_handed_over_at_once_and_by_one_hand() {
+    let world = World::of(3, 4).await;
+    let node = world.leader(GroupId::META).unwrap();
+    let led = || world.groups().into_iter().filter(|g| world.leader(*g) == Some(node)).count();
+    world
+        .until("the others can follow", || {
+            let of = |group: &GroupId| world.leader(*group) == Some(node);
+            let mut led = world.groups().into_iter().filter(of);
+            led.all(|group| !world.queue(node).successors(group).is_empty())
+        })
+        .await;
+    let before = led();
+    world.end_steward(node);
+    let steward = &world.nodes[&node].steward;
+    let (one, other) = tokio::join!(steward.hand_over_all(), steward.hand_over_all());
+    assert!(one.kept.is_empty() && other.kept.is_empty(), "{one:?} {other:?}");
+    assert!(one.handed.len() >= before, "{one:?}");
+    let cluster = world.queue(node).cluster();
+    world.until("the others know", || cluster.borrow().members[&node].leaving).await;
+    world.until("it leads nothing", || led() == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn operators_at_several_nodes_do_not_undo_what_the_others_did() {
+    let world = World::of(3, 1).await;
+    let change = |node: NodeId, number: usize| {
+        let queue = world.queue(node).clone();
+        let what = format!("domain{number}.example/{node}");
+        let change = SwitchChange { switch: Switch::PausedQueues, turn: Turn::On, what };
+        async move { queue.switch(change).await }
+    };
+    let changes = world.ids().into_iter().flat_map(|node| (0..10).map(move |n| (node, n)));
+    let changes = futures_util::future::join_all(changes.map(|(node, n)| change(node, n))).await;
+    assert!(changes.iter().all(|one| *one == Ok(Switched::Changed)), "{changes:?}");
+    world
+        .until("all nodes know all of them", || {
+            let paused = |node| Inspect::switches(world.queue(node).as_ref()).paused_queues.len();
+            world.ids().into_iter().all(|node| paused(node) == 30)
+        })
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_moved_away_is_removed_and_may_come_back() {
+    let mut world = World::of(3, 6).await;
+    let mut accepted = BTreeSet::new();
+    for id in 1..=24 {
+        let node = world.ids()[id as usize % 3];
+        assert!(submit(&world, node, id).await.is_ok());
+        accepted.insert(id);
+    }
+    let partitions: Vec<GroupId> = (0..6).map(GroupId::partition).collect();
+    let new = world.join().await;
+    world.settled().await;
+    let belongs = |world: &World, group: GroupId, node: NodeId| {
+        let cluster = world.queue(NodeId(1)).cluster().borrow().clone();
+        cluster.placement[&group].names(node)
+    };
+    let moved: Vec<(GroupId, NodeId)> = partitions
+        .iter()
+        .flat_map(|group| world.ids().into_iter().map(|node| (*group, node)))
+        .filter(|(group, node)| !belongs(&world, *group, *node))
+        .collect();
+    assert!(!moved.is_empty(), "the new node got nothing");
+    world
+        .until("what moved away is gone", || {
+            moved.iter().all(|(group, node)| world.figures(*node, *group).last == 0)
+        })
+        .await;
+    has_stored(&world, &accepted).await;
+
+    let removing = Change::set_standing(new, Standing::Removing);
+    assert_eq!(world.queue(NodeId(1)).change(removing).await, Ok(Changed::Done));
+    world
+        .until("the new node has left", || {
+            !world.queue(NodeId(1)).cluster().borrow().members.contains_key(&new)
+        })
+        .await;
+    world.kill(new).await;
+    world.converged().await;
+    for id in accepted {
+        for node in world.ids() {
+            let found = world.queue(node).find(convoy_base::id::MessageId(id)).await;
+            assert!(found.is_some_and(|found| found.stored.is_some()), "{id} is not on {node}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_node_starts_again_after_a_partition_moved_away_from_it() {
+    // Of four nodes, the first one has no replica of the first partition.
+    let (mut world, first, moved) = (World::of(4, 2).await, NodeId(1), GroupId::partition(0));
+    let cluster = world.queue(first).cluster().borrow().clone();
+    assert!(!cluster.placement[&moved].names(first));
+    world.until("its replica is gone", || world.figures(first, moved).last == 0).await;
+    assert!(submit(&world, first, 1).await.is_ok());
+    world.kill(first).await;
+    world.start(first).await;
+    assert_eq!(world.queue(first).leads(moved), None, "it has founded the partition again");
+    world.settled().await;
+    has_stored(&world, &BTreeSet::from([1])).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_node_goes_on_alone_when_the_others_are_lost_for_good() {
+    let mut world = World::of(3, 2).await;
+    let [survivor, second, third] = [1, 2, 3].map(NodeId);
+    for id in 1..=8 {
+        assert!(submit(&world, survivor, id).await.is_ok());
+    }
+    world.converged().await;
+    world.kill(survivor).await;
+    world.kill(third).await;
+    let refused = world.survive(survivor).await.unwrap_err().to_string();
+    assert!(refused.starts_with("n2 is not lost"), "{refused}");
+    world.kill(second).await;
+    world.survive(survivor).await.unwrap();
+    world.start(survivor).await;
+    let cluster = world.queue(survivor).cluster().borrow().clone();
+    assert!(cluster.members.keys().eq([&survivor]), "who comes back would be listened to");
+    assert!(cluster.placement.values().all(|placement| placement.voters == [survivor]));
+    assert!(submit(&world, survivor, 9).await.is_ok());
+    has_stored(&world, &(1..=9).collect()).await;
+
+    // New ones take the places of the others.
+    for lost in [second, third] {
+        world.forget_address(lost);
+    }
+    world.join().await;
+    world.settled().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_death_of_a_node_is_noticed_by_its_connections() {
+    let mut world = World::of(3, 1).await;
+    let (one, two) = (NodeId(1), NodeId(2));
+    let peers = world.queue(one).peers();
+    // Everybody asks everybody for something now and then.
+    let asked = convoy_state::api::Peers::channel(&*peers, two);
+    assert!(asked.is_ok() && !peers.is_lost(two));
+    world.kill(two).await;
+    world.until("its connections have ended", || peers.is_lost(two)).await;
+    world.start(two).await;
+    world.until("there are new ones", || !peers.is_lost(two)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_down_is_not_called_all_the_time() {
+    const WATCHED: u64 = 3;
+    let mut world = World::of(3, 8).await;
+    let victim = NodeId(3);
+    world.kill(victim).await;
+    for group in world.groups() {
+        world.led_by_another(group, victim).await;
+    }
+    let before = world.dialled(victim);
+    tokio::time::sleep(std::time::Duration::from_secs(WATCHED)).await;
+    let calls = world.dialled(victim) - before;
+    // Ten groups try twice a second when they have waited for a while, and beat five times.
+    assert!(calls < 150 * WATCHED, "{calls} connections tried in {WATCHED} seconds");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_leader_that_reaches_nobody_stops_at_once() {
+    let mut world = World::of(3, 1).await;
+    let leader = world.leader(GroupId::partition(0)).unwrap();
+    for node in world.ids() {
+        world.kill(node).await;
+    }
+    world.start(leader).await;
+    let stopping = tokio::time::timeout(std::time::Duration::from_secs(30), world.kill(leader));
+    assert!(stopping.await.is_ok(), "it waits for others to say who leads");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_node_that_never_came_up_has_no_vote() {
+    let world = World::founded(2).await;
+    let (one, absent) = (NodeId(1), NodeId(2));
+    let queue = world.queue(one);
+    let expires = Timestamp::now() + crate::testing::PATIENCE;
+    assert_eq!(queue.change(Change::add_token([1; 32], expires, None)).await, Ok(Changed::Done));
+    let admit = Change::admit([1; 32], [1; 32], "127.0.0.1:1", "", 1, "");
+    assert_eq!(queue.change(admit).await, Ok(Changed::Number(absent.0)));
+    let follows = |group| world.figures(one, group).learners.contains(&absent);
+    world.until("it is to follow", || world.groups().into_iter().all(follows)).await;
+    for group in world.groups() {
+        let placement = queue.cluster().borrow().placement[&group].clone();
+        assert!(placement.voters.contains(&absent));
+        let moved = queue.move_to(group, placement).await;
+        assert!(matches!(moved, Ok(Moved::Waiting(_))), "{group}: {moved:?}");
+        assert_eq!(world.figures(one, group).voters, BTreeSet::from([one]));
+    }
+    assert!(submit(&world, one, 1).await.is_ok());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_drains_while_a_new_one_never_comes_up() {
+    let world = World::of(2, 2).await;
+    let (first, second, absent) = (NodeId(1), NodeId(2), NodeId(3));
+    let queue = world.queue(second);
+    let expires = Timestamp::now() + crate::testing::PATIENCE;
+    assert_eq!(queue.change(Change::add_token([1; 32], expires, None)).await, Ok(Changed::Done));
+    let admit = Change::admit([1; 32], [1; 32], "127.0.0.1:1", "", 1, "");
+    assert_eq!(queue.change(admit).await, Ok(Changed::Number(absent.0)));
+    let drain = Change::set_standing(first, Standing::Draining);
+    assert_eq!(queue.change(drain).await, Ok(Changed::Done));
+    let leads = |group: &GroupId| world.leader(*group) == Some(second);
+    world.until("the other one leads", || world.groups().iter().all(leads)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_is_to_follow_votes_until_another_one_leads() {
+    let world = World::of(3, 1).await;
+    let group = GroupId::partition(0);
+    let leader = world.leader(group).unwrap();
+    let queue = world.queue(leader);
+    let voters = world.ids().into_iter().filter(|node| *node != leader).collect();
+    let placement = Placement { voters, learners: vec![leader], ..Placement::default() };
+    for _ in 0..3 {
+        let moved = queue.move_to(group, placement.clone()).await;
+        assert!(matches!(moved, Ok(Moved::Waiting(_))), "{moved:?}");
+        assert!(world.figures(leader, group).voters.contains(&leader));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_that_answer_and_take_no_entries_do_not_count_and_stall_the_log() {
+    let world = World::of(3, 1).await;
+    world.ids().into_iter().for_each(|node| world.end_steward(node));
+    let group = GroupId::partition(0);
+    let leader = world.leader(group).unwrap();
+    let followers: Vec<NodeId> = world.ids().into_iter().filter(|node| *node != leader).collect();
+    let spare = || world.figures(leader, group).spare(leader, GroupFigures::SILENCE);
+    world.until("all replicas are in sync", || spare() == Some(1)).await;
+
+    world.stick(followers[0]);
+    assert!(submit(&world, leader, 1).await.is_ok());
+    world.until("a replica that lacks one entry does not count", || spare() == Some(0)).await;
+    assert_eq!(world.queue(leader).successors(group), [followers[1]]);
+    assert!(!world.figures(leader, group).stalled);
+
+    world.stick(followers[1]);
+    tokio::select! {
+        result = submit(&world, leader, 2) => panic!("answered without a majority: {result:?}"),
+        () = world.until("the log is stalled", || world.figures(leader, group).stalled) => {}
+    }
+}

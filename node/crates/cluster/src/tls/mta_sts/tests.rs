@@ -1,0 +1,156 @@
+use convoy_base::id::NodeId;
+use convoy_dns::DnsError;
+use convoy_store::Queue;
+use convoy_tls::mta_sts::Mode;
+use convoy_tls::testing::web_server::{Names, WebServer};
+
+use super::*;
+use crate::testing::{PATIENCE, World};
+
+const ENFORCE: &str = "version: STSv1\nmode: enforce\nmx: mx.good.test\nmax_age: 604800\n";
+const TESTING: &str = "version: STSv1\nmode: testing\nmx: mx.good.test\nmax_age: 604800\n";
+const RECORD: &str = "_mta-sts.good.test";
+
+struct Trial {
+    world: World,
+    names: Arc<Names>,
+    server: WebServer,
+}
+
+impl Trial {
+    async fn new(nodes: u64) -> Self {
+        let world = World::of(nodes, 1).await;
+        let server = WebServer::start(&["mta-sts.good.test"]).await;
+        server.answers("200 OK", "text/plain", ENFORCE);
+        let names = Arc::new(Names::default());
+        names.set(RECORD, Ok(&["v=STSv1; id=1;"]));
+        Self { world, names, server }
+    }
+
+    /// The policies of a node that has just been started.
+    fn policies(&self, node: u64) -> Arc<Policies> {
+        let file = self.server.authorities.display();
+        let text = format!("https-ca-file {file}\nmta-sts-port {}", self.server.port);
+        let queue: &Arc<Queue> = self.world.queue(NodeId(node));
+        let dns: Arc<dyn Resolve> = self.names.clone();
+        Policies::new(Surroundings {
+            meta: queue.clone(),
+            dns: Arc::clone(&dns),
+            web: Arc::new(Web::new(dns)),
+            config: Arc::new(ArcSwap::from_pointee(Config::from_text(&text).unwrap())),
+            runtime: Handle::current(),
+        })
+    }
+
+    fn requests(&self) -> usize {
+        self.server.requests.lock().len()
+    }
+}
+
+/// Mode and version; `-` for none, the result type for a failure.
+async fn asked(policies: &Policies) -> String {
+    match policies.policy_for("good.test").await {
+        StsAnswer::None => "-".to_owned(),
+        StsAnswer::Policy(policy) => format!("{} {}", policy.mode, policy.id),
+        StsAnswer::FetchFailed { result, .. } => result.to_string(),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_policy_is_fetched_once_for_all_nodes_and_kept() {
+    let trial = Trial::new(2).await;
+    let (first, second) = (trial.policies(1), trial.policies(2));
+    assert_eq!(asked(&first).await, "enforce 1");
+    trial.world.until("the other node has it", || second.kept("good.test").is_some()).await;
+    assert_eq!(asked(&second).await, "enforce 1");
+    assert_eq!(asked(&trial.policies(1)).await, "enforce 1", "a restart forgets nothing");
+    assert_eq!(trial.requests(), 1);
+
+    // Who takes the record away, or stops the web server, does not get rid of it.
+    for gone in [Ok(&["v=spf1"][..]), Err(DnsError::NoSuchDomain), temporary()] {
+        trial.names.set(RECORD, gone);
+        assert_eq!(asked(&second).await, "enforce 1");
+    }
+    trial.names.set(RECORD, Ok(&["v=STSv1; id=2;"]));
+    trial.server.answers("500 Oh", "text/plain", "");
+    assert_eq!(asked(&second).await, "enforce 1");
+    assert_eq!(asked(&second).await, "enforce 1");
+    assert_eq!(trial.requests(), 2, "a fetch that failed is not repeated at once");
+
+    // A newer one takes its place, wherever it is asked for.
+    trial.server.answers("200 OK", "text/plain", TESTING);
+    assert_eq!(asked(&first).await, "testing 2");
+    let told = async {
+        while asked(&second).await != "testing 2" {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(PATIENCE, told).await.expect("the other node is told");
+    assert_eq!(trial.requests(), 3);
+}
+
+fn temporary() -> Result<&'static [&'static str], DnsError> {
+    Err(DnsError::Temporary("SERVFAIL".to_owned()))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_record_or_a_policy_there_is_none() {
+    let trial = Trial::new(1).await;
+    let policies = trial.policies(1);
+    for record in [Ok(&[][..]), Err(DnsError::NoRecords), temporary()] {
+        trial.names.set(RECORD, record);
+        assert_eq!(asked(&policies).await, "-");
+    }
+    assert_eq!(policies.policy_for("[127.0.0.1]").await, StsAnswer::None);
+    assert_eq!(trial.requests(), 0);
+    trial.names.set(RECORD, Ok(&["v=STSv1; id=1;"]));
+    trial.server.answers("404 Not Found", "text/plain", "");
+    assert_eq!(asked(&policies).await, "sts-policy-fetch-error");
+    assert_eq!(asked(&policies).await, "sts-policy-fetch-error");
+    assert_eq!(trial.requests(), 1);
+    // An operator does not wait until it is tried again.
+    trial.server.answers("200 OK", "text/plain", ENFORCE);
+    let fetched = policies.refresh("good.test").await.unwrap().unwrap();
+    assert_eq!(fetched.mode, Mode::Enforce);
+    assert_eq!(asked(&policies).await, "enforce 1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_who_ask_at_once_wait_for_one_fetch() {
+    let trial = Trial::new(1).await;
+    let policies = trial.policies(1);
+    let answers = futures_util::future::join_all((0..50).map(|_| asked(&policies))).await;
+    assert!(answers.iter().all(|answer| answer == "enforce 1"), "{answers:?}");
+    assert_eq!(trial.requests(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fetch_that_nobody_waits_for_takes_no_place() {
+    let trial = Trial::new(1).await;
+    let policies = trial.policies(1);
+    drop(policies.fetch_once("good.test", "1".to_owned()).expect("there is a place"));
+    let ended = async {
+        while !policies.fetching.lock().is_empty() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(PATIENCE, ended).await.expect("the place is free again");
+    assert_eq!(asked(&policies).await, "enforce 1");
+    assert_eq!(trial.requests(), 1, "it was of use all the same");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn policies_are_fetched_anew_when_half_their_time_is_over() {
+    let trial = Trial::new(1).await;
+    let policies = trial.policies(1);
+    assert_eq!(asked(&policies).await, "enforce 1");
+    let kept = policies.kept("good.test").unwrap();
+    let week = Duration::from_secs(604_800);
+    let mut tried = HashMap::new();
+    policies.renew_due(kept.fetched_at + week / 3, &mut tried).await;
+    assert_eq!(trial.requests(), 1, "there is time enough");
+    policies.renew_due(kept.fetched_at + week * 2 / 3, &mut tried).await;
+    policies.renew_due(kept.fetched_at + week * 2 / 3, &mut tried).await;
+    assert_eq!(trial.requests(), 2, "and only once in a while");
+    assert!(policies.kept("good.test").unwrap().fetched_at > kept.fetched_at);
+}

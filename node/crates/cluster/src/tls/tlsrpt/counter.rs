@@ -1,0 +1,171 @@
+//! Counts what sessions tell, and hands it to the meta group in batches.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use convoy_base::clock::Timestamp;
+use convoy_config::Config;
+use convoy_state::api::Meta;
+use convoy_state::codec::entry_size::SPLIT_BYTES;
+use convoy_state::meta::model::tls::{
+    Days, TlsDay, TlsFailure, TlsPolicyCounts, TlsPolicyKind, add, day_of,
+};
+use convoy_state::meta::model::{Change, Changed};
+use convoy_tls::tlsrpt_event::{Outcome, PolicyUsed, TlsEvent, TlsReports};
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+use tracing::{debug, warn};
+
+use super::TELL_EVERY;
+
+/// Domains that wait to be told of; events of more are not counted.
+const DOMAINS: usize = 10_000;
+/// Domains in one batch.
+const BATCH: usize = 64;
+/// A batch that is not answered is told again later.
+const TELL_MAX: Duration = Duration::from_secs(10);
+
+/// Counts on this node.
+pub struct Counter {
+    meta: Arc<dyn Meta>,
+    config: Arc<ArcSwap<Config>>,
+    days: Mutex<Days>,
+    lost: AtomicU64,
+    telling: tokio::sync::Mutex<Telling>,
+}
+
+/// What is on its way.
+#[derive(Default)]
+struct Telling {
+    /// Number of the last batch.
+    sequence: u64,
+    /// A batch that is told until it is answered; its counts are nowhere else.
+    batch: Vec<TlsDay>,
+}
+
+impl Counter {
+    /// Counts nothing yet.
+    #[must_use]
+    pub fn new(meta: Arc<dyn Meta>, config: Arc<ArcSwap<Config>>) -> Arc<Self> {
+        Arc::new(Self {
+            meta,
+            config,
+            days: Mutex::default(),
+            lost: AtomicU64::new(0),
+            telling: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// Counts an event of a day.
+    pub(super) fn count(&self, day: u32, event: TlsEvent) {
+        let domain = event.domain.clone();
+        let mut days = self.days.lock();
+        let key = (day, domain.clone());
+        if days.len() >= DOMAINS && !days.contains_key(&key) {
+            drop(days);
+            self.lost.fetch_add(1, Ordering::Relaxed);
+            return;
+        }
+        let known = days.entry(key).or_insert_with(|| TlsDay { day, domain, ..TlsDay::default() });
+        add(known, vec![counts(event)]);
+    }
+
+    /// Tells every few seconds. Runs until aborted.
+    pub async fn run(self: Arc<Self>) {
+        let mut tick = interval(TELL_EVERY);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tick.tick().await;
+            self.tell().await;
+            let lost = self.lost.swap(0, Ordering::Relaxed);
+            if lost > 0 {
+                warn!("{lost} sessions are missing in TLS reports: too many domains at once");
+            }
+        }
+    }
+
+    /// Tells everything that was counted so far, if the meta group can be reached.
+    pub async fn tell(&self) {
+        let mut telling = self.telling.lock().await;
+        loop {
+            if telling.batch.is_empty() {
+                telling.batch = self.take();
+                telling.sequence = Timestamp::now().0.max(telling.sequence + 1);
+            }
+            if telling.batch.is_empty() {
+                return;
+            }
+            let sequence = telling.sequence;
+            let change = Change::tls_counts(self.meta.me(), sequence, telling.batch.clone());
+            match timeout(TELL_MAX, self.meta.change(change)).await {
+                Ok(Ok(Changed::Done)) => telling.batch.clear(),
+                // It was added when its answer got lost.
+                Ok(Ok(Changed::Number(last))) if last == sequence => telling.batch.clear(),
+                // The clock has gone back since.
+                Ok(Ok(Changed::Number(last))) => telling.sequence = last + 1,
+                Ok(Ok(Changed::Refused) | Err(_)) | Err(_) => {
+                    debug!("counts for TLS reports wait: the meta group does not answer");
+                    return;
+                }
+            }
+        }
+    }
+
+    fn take(&self) -> Vec<TlsDay> {
+        let mut days = self.days.lock();
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        // A day holds the text of its domain's policies, which may be long.
+        while batch.len() < BATCH
+            && bytes < SPLIT_BYTES
+            && let Some((_, day)) = days.pop_first()
+        {
+            bytes += day.encoded_len();
+            batch.push(day);
+        }
+        batch
+    }
+}
+
+impl TlsReports for Counter {
+    fn note(&self, event: TlsEvent) {
+        if self.config.load().server.tls_report.is_some() {
+            self.count(day_of(Timestamp::now()), event);
+        }
+    }
+}
+
+/// One session as counts.
+fn counts(event: TlsEvent) -> TlsPolicyCounts {
+    let (kind, strings, mx) = match &event.policy {
+        PolicyUsed::Sts(Some(policy)) => {
+            let patterns = policy.mx.iter().map(ToString::to_string).collect();
+            (TlsPolicyKind::Sts, policy.lines(), patterns)
+        }
+        PolicyUsed::Sts(None) => (TlsPolicyKind::Sts, Vec::new(), Vec::new()),
+        PolicyUsed::Tlsa { records } => (TlsPolicyKind::Tlsa, records.clone(), Vec::new()),
+        PolicyUsed::NoPolicyFound => (TlsPolicyKind::NoPolicyFound, Vec::new(), Vec::new()),
+    };
+    let base = TlsPolicyCounts { kind: kind.into(), strings, mx, ..TlsPolicyCounts::default() };
+    match event.outcome {
+        Outcome::Success => TlsPolicyCounts { successes: 1, ..base },
+        Outcome::Failure { result, detail } => {
+            let address =
+                |ip: Option<std::net::IpAddr>| ip.map_or_else(String::new, |ip| ip.to_string());
+            let details = vec![TlsFailure {
+                result: result.word().to_owned(),
+                sending_ip: address(event.sending_ip),
+                receiving_ip: address(event.receiving_ip),
+                mx: event.mx_host,
+                detail,
+                count: 1,
+            }];
+            TlsPolicyCounts { failures: 1, details, ..base }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

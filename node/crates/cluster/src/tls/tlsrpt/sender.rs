@@ -1,0 +1,275 @@
+//! Sends the report of every domain and day that is over, once.
+//!
+//! Only the leader of the meta group does. It claims a report before it sends it, under the id of
+//! the message that carries it; whoever takes over looks for a message of that id before it sends
+//! the report itself. Web servers cannot be asked whether they have a report. One that may have
+//! it, since the node died after sending it or the answer got lost, is sent it once more, under the
+//! same report id, and then no more.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, MessageId};
+use convoy_config::Config;
+use convoy_config::settings::TlsReporting;
+use convoy_dns::{DnsError, Resolve};
+use convoy_http::client::Web;
+use convoy_state::api::{Inbox, Inspect, Meta};
+use convoy_state::meta::model::tls::{ReportState, TlsDay, day_of, day_start};
+use convoy_state::meta::model::{Change, Changed};
+use convoy_tlsrpt::address::{Place, places};
+use tokio::time::{MissedTickBehavior, interval};
+use tracing::{debug, info};
+
+use super::builder;
+use super::transport::{Parcel, Untaken};
+
+/// Between looks for reports to be sent.
+const LOOK_EVERY: Duration = Duration::from_secs(60);
+/// Reports of one look.
+const REPORTS: usize = 200;
+/// What was counted last has come by then.
+const SETTLED: Duration = Duration::from_secs(600);
+/// Reports are spread over so many milliseconds, so that receivers get them not all at midnight.
+const SPREAD_MS: u64 = 4 * 3_600_000;
+/// A claim is good for so long; also the time between two tries.
+const CLAIM: Duration = Duration::from_secs(15 * 60);
+/// Sendings whose answer nobody heard; after these, web servers are sent the report no more.
+const SILENCES: u32 = 2;
+/// A report that nobody took so long after it was due is given up.
+const TRY_FOR: Duration = Duration::from_secs(24 * 3600);
+
+/// What it is given.
+pub struct Surroundings {
+    /// Where counts and claims are.
+    pub meta: Arc<dyn Meta>,
+    /// Where mail goes.
+    pub inbox: Arc<dyn Inbox>,
+    /// Where mail is looked for.
+    pub inspect: Arc<dyn Inspect>,
+    /// The resolver.
+    pub dns: Arc<dyn Resolve>,
+    /// Asks web servers.
+    pub web: Arc<Web>,
+    /// The running configuration.
+    pub config: Arc<ArcSwap<Config>>,
+}
+
+/// Sends reports.
+pub struct Maker {
+    around: Surroundings,
+}
+
+/// Why a report was not previewed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NoPreview {
+    /// The configuration says no.
+    #[error("TLS reports are switched off (tls-report)")]
+    Off,
+    /// Nothing was counted.
+    #[error("nothing was counted for {0} on that day")]
+    Nothing(String),
+}
+
+impl Maker {
+    /// Sends nothing yet.
+    #[must_use]
+    pub fn new(around: Surroundings) -> Arc<Self> {
+        Arc::new(Self { around })
+    }
+
+    /// Looks for reports to be sent, every minute. Runs until aborted.
+    pub async fn run(self: Arc<Self>) {
+        let mut tick = interval(LOOK_EVERY);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tick.tick().await;
+            self.look(Timestamp::now()).await;
+        }
+    }
+
+    /// Sends what is due, if this node leads the meta group.
+    pub(super) async fn look(&self, now: Timestamp) {
+        let config = self.around.config.load_full();
+        let Some(reporting) = &config.server.tls_report else { return };
+        let (meta, me) = (&self.around.meta, self.around.meta.me());
+        if meta.leader(GroupId::META) != Some(me) {
+            return;
+        }
+        let days = Arc::clone(&meta.cluster().borrow().tls_days);
+        let due = days.iter().filter(|(key, state)| is_due(key, state, now));
+        let due: Vec<(u32, String)> = due.map(|(key, _)| key.clone()).take(REPORTS).collect();
+        for (day, domain) in due {
+            self.send(&config, reporting, (day, &domain), now).await;
+        }
+    }
+
+    /// What was counted.
+    pub async fn counted(&self, day: u32, domain: &str) -> Option<TlsDay> {
+        let found = self.around.meta.tls_days((day, domain.to_owned()), 1).await;
+        found.into_iter().next().filter(|row| row.day == day && row.domain == domain)
+    }
+
+    /// The report of a day as it would be sent now, as JSON.
+    ///
+    /// # Errors
+    /// When there is nothing to report.
+    pub async fn preview(&self, day: u32, domain: &str) -> Result<String, NoPreview> {
+        let config = self.around.config.load_full();
+        let reporting = config.server.tls_report.as_ref().ok_or(NoPreview::Off)?;
+        let counted = self.counted(day, domain).await;
+        let counted = counted.ok_or_else(|| NoPreview::Nothing(domain.to_owned()))?;
+        let id = format!("preview@{}", config.server.host_name);
+        Ok(builder::report(&counted, reporting, id).to_json().to_string())
+    }
+
+    async fn send(
+        &self,
+        config: &Config,
+        reporting: &TlsReporting,
+        (day, domain): (u32, &str),
+        now: Timestamp,
+    ) {
+        let late = now > due_at(day, domain) + TRY_FOR;
+        let wanted = match self.around.dns.texts(format!("_smtp._tls.{domain}")).await {
+            Ok(records) => places(records.iter().map(String::as_str)),
+            Err(DnsError::NoSuchDomain | DnsError::NoRecords) => Vec::new(),
+            Err(DnsError::Temporary(_)) if late => Vec::new(),
+            Err(DnsError::Temporary(why)) => return debug!("TLS report of {domain} waits: {why}"),
+        };
+        let Some(row) = self.claim((day, domain), now).await else { return };
+        if wanted.is_empty() {
+            return self.end((day, domain), "not wanted: the domain names no address").await;
+        }
+        let id = row.message_id.as_ref().try_into().map(u128::from_be_bytes);
+        let id = MessageId(id.unwrap_or_default());
+        if self.around.inspect.find(id).await.is_some() {
+            return self.end((day, domain), &format!("sent as message {id}")).await;
+        }
+        let name = format!("{id}@{}", config.server.host_name);
+        let report = builder::report(&row, reporting, name);
+        let parcel = Parcel { config, reporting, report: &report, day, domain, id, now };
+        let posts = row.silences < SILENCES;
+        let hopeless = !posts && wanted.iter().all(|place| matches!(place, Place::Https { .. }));
+        let sent = self.deliver(&parcel, &wanted, posts).await;
+        self.settle((day, domain), sent, late || hopeless).await;
+    }
+
+    /// Notes what became of a report, or leaves it for another try.
+    async fn settle(&self, key: (u32, &str), sent: Sent, last: bool) {
+        let Sent { taken, untaken, unheard } = sent;
+        let untaken = untaken.join("; ");
+        match (taken.is_empty(), untaken.is_empty()) {
+            (false, true) => self.end(key, &format!("sent to {}", taken.join(", "))).await,
+            (false, false) => {
+                self.end(key, &format!("sent to {}; {untaken}", taken.join(", "))).await;
+            }
+            (true, _) if last => self.end(key, &format!("given up: {untaken}")).await,
+            (true, _) => {
+                info!("TLS report of {} is tried again: {untaken}", key.1);
+                if !unheard {
+                    self.note(Change::untaken_report(key, self.around.meta.me())).await;
+                }
+            }
+        }
+    }
+
+    /// Claims a report; gives what it is made of.
+    async fn claim(&self, (day, domain): (u32, &str), now: Timestamp) -> Option<TlsDay> {
+        let id = MessageId::new(now, rand::random());
+        let me = self.around.meta.me();
+        let change = Change::claim_report((day, domain), me, now + CLAIM, id);
+        match self.around.meta.change(change).await {
+            Ok(Changed::Done) => self.counted(day, domain).await,
+            Ok(Changed::Refused | Changed::Number(_)) | Err(_) => None,
+        }
+    }
+
+    async fn end(&self, key: (u32, &str), outcome: &str) {
+        info!("TLS report of {} on {}: {outcome}", key.1, day_start(key.0));
+        self.note(Change::end_report(key, self.around.meta.me(), outcome)).await;
+    }
+
+    /// Notes what became of a report for whoever looks next.
+    async fn note(&self, change: Change) {
+        if let Err(error) = self.around.meta.change(change).await {
+            debug!("what became of a TLS report is not noted: {error}");
+        }
+    }
+
+    /// Sends to all places, to web servers only if `posts`.
+    async fn deliver(&self, parcel: &Parcel<'_>, wanted: &[Place], posts: bool) -> Sent {
+        let mut sent = Sent::default();
+        let authorities = &parcel.config.server.https_ca_file;
+        let mut mail = Vec::new();
+        for place in wanted {
+            match place {
+                Place::Mail(address) => mail.push(address.clone()),
+                Place::Https { .. } if !posts => {
+                    sent.untaken.push(format!("{place}: sent {SILENCES} times, never answered"));
+                }
+                Place::Https { host, port, path } => {
+                    let to = (host.as_str(), *port, path.as_str());
+                    let posted = parcel.post(&self.around.web, to, authorities.clone()).await;
+                    sent.posted(place, posted);
+                }
+            }
+        }
+        if mail.is_empty() {
+            return sent;
+        }
+        let whole = mail.iter().map(|address| format!("mailto:{address}")).collect::<Vec<_>>();
+        match parcel.mail(&mail) {
+            Some(submission) => match self.around.inbox.submit(submission).await {
+                Ok(_) => sent.taken.extend(whole),
+                Err(error) => sent.untaken.push(format!("{}: {error}", whole.join(", "))),
+            },
+            None => sent.untaken.push(format!("{}: no address to write to", whole.join(", "))),
+        }
+        sent
+    }
+}
+
+/// What became of a report at the places that want it.
+#[derive(Default)]
+struct Sent {
+    /// Places that took it.
+    taken: Vec<String>,
+    /// Those that did not, and why.
+    untaken: Vec<String>,
+    /// Of these, one may have it all the same.
+    unheard: bool,
+}
+
+impl Sent {
+    fn posted(&mut self, place: &Place, posted: Result<(), Untaken>) {
+        match posted {
+            Ok(()) => self.taken.push(place.to_string()),
+            Err(Untaken::Surely(why)) => self.untaken.push(format!("{place}: {why}")),
+            Err(Untaken::Maybe(why)) => {
+                self.untaken.push(format!("{place}: {why}"));
+                self.unheard = true;
+            }
+        }
+    }
+}
+
+/// When the report of a day is sent: some time after its end, and not all at once.
+fn due_at(day: u32, domain: &str) -> Timestamp {
+    let hash = u64::from(crc32fast::hash(format!("{day}/{domain}").as_bytes()));
+    day_start(day.saturating_add(1)) + SETTLED + Duration::from_millis(hash % SPREAD_MS)
+}
+
+fn is_due((day, domain): &(u32, String), state: &ReportState, now: Timestamp) -> bool {
+    let open = match state {
+        ReportState::Counting => true,
+        ReportState::Claimed { until, .. } => *until <= now,
+        ReportState::Ended { .. } => false,
+    };
+    open && *day < day_of(now) && due_at(*day, domain) <= now
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,110 @@
+//! The ways by which a report leaves: a mail in the queue, or a web server.
+
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{DEFAULT_VMTA, MessageId, QueueName};
+use convoy_config::Config;
+use convoy_config::settings::TlsReporting;
+use convoy_http::client::{Ask, Web, WebError};
+use convoy_message::address::{Address, ReversePath};
+use convoy_message::{Envelope, Notify, Recipient, RequireTls, received};
+use convoy_state::model::Submission;
+use convoy_tlsrpt::mail::{Letter, compose};
+use convoy_tlsrpt::{Report, carry};
+
+use super::builder::seconds_of;
+
+/// Bytes of a web server's answer that are read.
+const ANSWER_MAX: usize = 64 << 10;
+
+/// Why a web server did not take a report, as a phrase.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Untaken {
+    /// It has it not.
+    Surely(String),
+    /// It was sent, and the answer is not known.
+    Maybe(String),
+}
+
+/// A report on its way.
+pub(super) struct Parcel<'a> {
+    pub(super) config: &'a Config,
+    pub(super) reporting: &'a TlsReporting,
+    pub(super) report: &'a Report,
+    pub(super) day: u32,
+    pub(super) domain: &'a str,
+    pub(super) id: MessageId,
+    pub(super) now: Timestamp,
+}
+
+impl Parcel<'_> {
+    /// The report as a message to these addresses; none when none of them can be written to.
+    pub(super) fn mail(&self, to: &[String]) -> Option<Submission> {
+        let read = |text: &String| Address::parse(text).ok().filter(Address::is_ascii);
+        let recipients: Vec<Recipient> =
+            to.iter().filter_map(read).map(|address| self.recipient(address)).collect();
+        let names: Vec<String> = recipients.iter().map(|r| r.address.to_string()).collect();
+        if names.is_empty() {
+            return None;
+        }
+        let (start, end) = seconds_of(self.day);
+        let body = Bytes::from(compose(&Letter {
+            report: self.report,
+            domain: self.domain,
+            submitter: &self.config.server.host_name,
+            from: &self.reporting.author,
+            to: &names.join(",\r\n\t"),
+            date: &received::date(self.now),
+            start,
+            end,
+        }));
+        Some(Submission { envelope: self.envelope(recipients, &body), body, records: Vec::new() })
+    }
+
+    fn recipient(&self, address: Address) -> Recipient {
+        let domain = self.config.queue_domain(&address.domain_key(), DEFAULT_VMTA);
+        let queue = QueueName { domain, vmta: DEFAULT_VMTA.to_owned() };
+        Recipient { address, notify: Notify::Never, orcpt: None, queue }
+    }
+
+    fn envelope(&self, recipients: Vec<Recipient>, body: &Bytes) -> Envelope {
+        let sender = self.reporting.sender.as_deref().and_then(|text| Address::parse(text).ok());
+        let sender = sender.map_or(ReversePath::Null, ReversePath::Address);
+        Envelope {
+            size_bytes: body.len() as u64,
+            suppress_dsn: true,
+            // A report on broken encryption must not wait for it.
+            require_tls: RequireTls::NotRequired,
+            ..Envelope::new(self.id, self.now, sender, recipients)
+        }
+    }
+
+    /// Hands the report to a web server.
+    ///
+    /// # Errors
+    /// Why it was not taken.
+    pub(super) async fn post(
+        &self,
+        web: &Web,
+        (host, port, path): (&str, u16, &str),
+        authorities: Option<PathBuf>,
+    ) -> Result<(), Untaken> {
+        let body = Some(("application/tlsrpt+gzip", Bytes::from(carry::pack(self.report))));
+        let ask = Ask { host, port, path, body, most: ANSWER_MAX };
+        let answered = web.ask(ask, authorities).await.map_err(|error| match error {
+            WebError::Unanswered(_) | WebError::Timeout | WebError::TooLarge(_) => {
+                Untaken::Maybe(error.to_string())
+            }
+            WebError::Name(..)
+            | WebError::Failed(_)
+            | WebError::Certificate(_)
+            | WebError::Authorities(_) => Untaken::Surely(error.to_string()),
+        })?;
+        match answered.status {
+            200..=299 => Ok(()),
+            status => Err(Untaken::Surely(format!("the web server answered {status}"))),
+        }
+    }
+}

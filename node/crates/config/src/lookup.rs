@@ -1,0 +1,271 @@
+//! The questions that the rest of the node asks.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use convoy_base::id::QueueName;
+use convoy_message::RecordType;
+use convoy_message::address::unquoted;
+
+use crate::model::api::API_SOURCE;
+use crate::model::domain_keys::Fit;
+use crate::model::pattern_list::Letter;
+use crate::model::processors::Reads;
+use crate::model::pseudo_queues::sends_nothing;
+use crate::model::rewriting::RewriteList;
+use crate::model::smtp_patterns::ReplyPatterns;
+use crate::resolve::build::{domain_settings, limit_in_backoff, source_settings};
+use crate::settings::{
+    Config, DomainSettings, ServerTls, SigningKey, SmtpUser, SourceSettings, VirtualMta,
+};
+use crate::syntax::network::domain_to_ascii;
+
+/// The source of users who have none of their own.
+pub(crate) const AUTH_SOURCE: &str = "{auth}";
+/// The name that every host has for itself (RFC 6761 6.3).
+const LOCALHOST: &str = "localhost";
+/// The source of files that are picked up.
+pub(crate) const PICKUP_SOURCE: &str = "{pickup}";
+
+impl Config {
+    /// The `<smtp-pattern-list>` of a queue with these settings.
+    #[must_use]
+    pub fn patterns_of(&self, settings: &DomainSettings) -> Option<&Arc<ReplyPatterns>> {
+        self.reply_patterns.get(settings.smtp_pattern_list.as_ref()?)
+    }
+
+    /// The virtual MTA or pool that the `<pattern-list>` of clients with these settings chooses.
+    #[must_use]
+    pub fn selected_by(&self, source: &SourceSettings, letter: &Letter<'_>) -> Option<&str> {
+        self.pattern_lists.choose(source.pattern_list.as_ref()?, letter)
+    }
+
+    /// The `<rewrite-list>` of clients with these settings.
+    #[must_use]
+    pub fn rewriting_of(&self, source: &SourceSettings) -> Option<&RewriteList> {
+        self.rewrite_lists.get(source.rewrite_list.as_ref()?).map(Arc::as_ref)
+    }
+
+    /// The `<rewrite-list>` of a virtual MTA.
+    #[must_use]
+    pub fn rewriting_by(&self, vmta: &str) -> Option<&RewriteList> {
+        if self.rewrite_lists.is_empty() {
+            return None;
+        }
+        let name = self.vmtas.get(vmta)?.rewrite_list.as_ref()?;
+        self.rewrite_lists.get(name).map(Arc::as_ref)
+    }
+
+    /// The whole of a domain without a dot: with `domain-suffix` behind it. None for names that are
+    /// whole, and for those of this host.
+    #[must_use]
+    pub fn whole_domain(&self, domain: &str) -> Option<String> {
+        if domain.is_empty() || domain.contains(['.', '[']) {
+            return None;
+        }
+        let suffix = self.server.domain_suffix.as_deref()?;
+        let mut own = self.server.local_names.iter().map(String::as_str).chain([LOCALHOST]);
+        let is_own = own.any(|name| name.eq_ignore_ascii_case(domain));
+        (!is_own).then(|| format!("{domain}.{suffix}"))
+    }
+
+    /// Is mail for some addresses forwarded to others (`alias`)?
+    #[must_use]
+    pub fn forwards(&self) -> bool {
+        !self.server.aliases.is_empty()
+    }
+
+    /// Who gets the mail for an address, if those are others.
+    #[must_use]
+    pub fn forwarded(&self, local: &str, domain: &str) -> &[String] {
+        let of = |local: &str| self.server.aliases.get(&format!("{local}@{domain}").to_lowercase());
+        of(&unquoted(local)).or_else(|| of("*")).map_or(&[], Vec::as_slice)
+    }
+
+    /// The first suppression list of clients with these settings that has this address.
+    #[must_use]
+    pub fn suppressed_by<'s>(
+        &self,
+        source: &'s SourceSettings,
+        local: &str,
+        domain: &str,
+    ) -> Option<&'s str> {
+        let has = |name: &&String| {
+            self.rules.address_lists.get(*name).is_some_and(|list| list.hold(local, domain))
+        };
+        source.suppression_lists.iter().find(has).map(String::as_str)
+    }
+
+    /// Header lines that a virtual MTA adds to what it sends (`include-headers-from`).
+    #[must_use]
+    pub fn included_headers(&self, vmta: &str) -> Option<&str> {
+        if !self.rules.includes_headers {
+            return None;
+        }
+        let lines = &*self.vmtas.get(vmta)?.included_headers;
+        (!lines.is_empty()).then_some(lines)
+    }
+
+    /// Does any virtual MTA warm others up?
+    #[must_use]
+    pub const fn warms_up(&self) -> bool {
+        self.rules.warms_up
+    }
+
+    /// The cold virtual MTAs that the first messages of each day go by instead of this queue, and how
+    /// many on each day since their first.
+    #[must_use]
+    pub fn warm_up_by(&self, queue: &QueueName) -> Option<(&[String], Arc<[u64]>)> {
+        let cold = &self.vmtas.get(&queue.vmta).filter(|vmta| !vmta.cold.is_empty())?.cold;
+        let schedule = Arc::clone(&self.queue(&queue.domain, &queue.vmta).cold_schedule);
+        (!schedule.is_empty()).then_some((cold, schedule))
+    }
+
+    /// The virtual MTAs that warm this one up, by name.
+    #[must_use]
+    pub fn warmer_than(&self, cold: &str) -> Vec<&String> {
+        if !self.warms_up() {
+            return Vec::new();
+        }
+        let warms = |vmta: &&VirtualMta| vmta.cold.iter().any(|name| name == cold);
+        let mut names: Vec<_> = self.vmtas.values().filter(warms).map(|vmta| &vmta.name).collect();
+        names.sort_unstable();
+        names
+    }
+
+    /// Settings of messages out of files that are picked up. They come from no network.
+    #[must_use]
+    pub fn pickup_source(&self) -> SourceSettings {
+        let (name, view) = self.rules.sources.view(None, &[PICKUP_SOURCE]);
+        source_settings(name, &view)
+    }
+
+    /// Settings of clients of the dummy service, of which no `<source>` tells.
+    #[must_use]
+    pub fn dummy_source(&self) -> SourceSettings {
+        let (_, view) = self.rules.sources.view(None, &[]);
+        source_settings("dummy-smtp".to_owned(), &view)
+    }
+
+    /// Settings of messages that a client submits over HTTP: those of the named source come before
+    /// those of the client's networks.
+    #[must_use]
+    pub fn api_source(&self, client: IpAddr) -> Arc<SourceSettings> {
+        self.source(client, Some(API_SOURCE), None)
+    }
+
+    /// The TLS of every listener for mail.
+    pub fn listener_tls(&self) -> impl Iterator<Item = &ServerTls> {
+        let smtp = self.listeners.iter().filter_map(|listener| listener.tls.as_ref());
+        smtp.chain(self.api.listeners.iter().map(|listener| &listener.tls))
+    }
+
+    /// Queues (domain, virtual MTA) that between them show every `<domain>` section: for checks
+    /// of what the sections name.
+    #[must_use]
+    pub fn representative_queues(&self) -> Vec<(String, String)> {
+        self.rules.domains.representatives()
+    }
+
+    /// Fields of complaint reports that accounting files need, without `arf_`.
+    #[must_use]
+    pub fn accounting_report_fields(&self) -> &[String] {
+        &self.rules.report_fields
+    }
+
+    /// Settings for a client: merged networks from `0/0` to the most specific, then the named
+    /// source if any (`listener_source`, or the user's, `{auth}` for a user without one).
+    #[must_use]
+    pub fn source(
+        &self,
+        client: IpAddr,
+        listener_source: Option<&str>,
+        user: Option<&SmtpUser>,
+    ) -> Arc<SourceSettings> {
+        let user = user.map(|user| user.source.as_deref().unwrap_or(AUTH_SOURCE));
+        let names: Vec<&str> = user.into_iter().chain(listener_source).collect();
+        self.rules.sources.settings(client, &names, source_settings)
+    }
+
+    /// Settings of the queue `domain/vmta` (the virtual MTA's own level, its pool's, the global).
+    #[must_use]
+    pub fn queue(&self, domain: &str, vmta: &str) -> Arc<DomainSettings> {
+        if sends_nothing(domain) {
+            return Arc::clone(match Reads::ending_in(domain) {
+                Some(Reads::Bounces) => &self.rules.bounces_read,
+                Some(Reads::Complaints) => &self.rules.complaints_read,
+                None => &self.rules.aside,
+            });
+        }
+        self.rules.domains.settings(domain, vmta, domain_settings)
+    }
+
+    /// The directive that sets a limit of a queue while that is in back-off mode, by the one that does
+    /// so in normal mode.
+    #[must_use]
+    pub fn limit_in_backoff<'n>(&self, queue: &QueueName, usual: &'n str) -> &'n str {
+        limit_in_backoff(&self.rules.domains.view(&queue.domain, &queue.vmta), usual)
+    }
+
+    /// The queue's domain for a recipient domain: `queue-to` or the domain itself, lower case.
+    #[must_use]
+    pub fn queue_domain(&self, domain: &str, vmta: &str) -> String {
+        let own = domain_to_ascii(domain).unwrap_or_else(|| domain.to_lowercase());
+        if !self.rules.has_redirections {
+            return own;
+        }
+        let target = self.rules.domains.view(&own, vmta).text("queue-to");
+        target.map_or(own, |t| domain_to_ascii(&t).unwrap_or_else(|| t.to_lowercase()))
+    }
+
+    /// May anyone relay to this recipient (`relay-domain`, `relay-address`, local names)?
+    #[must_use]
+    pub fn relay_allowed(&self, local: &str, domain: &str) -> bool {
+        self.rules.relay.hold(local, domain)
+    }
+
+    /// The envelope sender that a virtual MTA gives to mail of this one, if that is another.
+    #[must_use]
+    pub fn sender_by(&self, vmta: &str, sender: &str) -> Option<String> {
+        self.rewriting_by(vmta)?.sender(sender)
+    }
+
+    /// The first bounce category whose pattern matches `status;diagnostic`.
+    #[must_use]
+    pub fn bounce_category(&self, text: &str) -> &str {
+        self.rules.categories.category(text)
+    }
+
+    /// What rows of deliveries have for a bounce category: `success` where patterns name it.
+    #[must_use]
+    pub fn delivery_category(&self) -> &'static str {
+        self.rules.categories.of_deliveries()
+    }
+
+    /// The keys that sign mail of `domain` sent by a virtual MTA, the one that counts first.
+    #[must_use]
+    pub fn signing_keys(&self, domain: &str, vmta: &str) -> Vec<SigningKey> {
+        let author = self.server.tls_report.as_ref().map(|report| report.author.as_str());
+        let author = author.and_then(|author| author.rsplit_once('@')).map(|(_, domain)| domain);
+        let signs_reports = author.is_some_and(|author| author.eq_ignore_ascii_case(domain));
+        let usable = |fit: Fit<'_>| {
+            let file = fit.key.file.path.clone();
+            let key = Arc::clone(self.signing_keys.get(&file)?);
+            let (selector, domain) = (fit.key.selector.clone(), fit.domain);
+            Some(SigningKey { selector, domain, file, key, signs_reports })
+        };
+        self.domain_keys.fitting(vmta, domain).into_iter().filter_map(usable).collect()
+    }
+
+    /// Headers that accounting files need for records of this type, without `header_`.
+    #[must_use]
+    pub fn accounting_headers(&self, kind: RecordType) -> &[String] {
+        self.rules.headers.get(&kind).map_or(&[], Vec::as_slice)
+    }
+
+    /// Does any accounting file want records of this type?
+    #[must_use]
+    pub fn wants_records(&self, kind: RecordType) -> bool {
+        self.acct_files.iter().any(|file| file.records.iter().any(|columns| columns.kind == kind))
+    }
+}

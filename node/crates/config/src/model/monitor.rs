@@ -1,0 +1,241 @@
+//! The web monitor: who may read it and give commands, and where it listens. Pure.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use convoy_base::id::Role;
+use ipnet::IpNet;
+
+use crate::settings::ServerTls;
+use crate::syntax::network;
+
+/// `http-…`: the web monitor.
+#[derive(Clone, Debug)]
+pub struct WebMonitor {
+    /// `http-mgmt-port`; 0 for none.
+    pub port: u16,
+    /// Who may read, and give commands.
+    pub access: WebAccess,
+    /// `http-csrf-protection`: commands without a key need the token of a page.
+    pub csrf_protection: bool,
+    /// `http-default-max-items`: rows of a table.
+    pub max_items: u32,
+    /// `http-default-sort-order`.
+    pub order: RowOrder,
+    /// `http-log-requests`.
+    pub log_requests: bool,
+    /// `http-log-data`.
+    pub log_data: bool,
+    /// `http-log-tls`.
+    pub log_tls: bool,
+    /// `http-redirect-to-https`.
+    pub redirect_to_https: bool,
+    /// `http-strict-transport-security-max-age`; 0 says nothing to browsers.
+    pub strict_transport_s: u32,
+    /// With the certificates of SMTP listeners that have none of their own, under `http-tls-…`.
+    pub tls: Option<ServerTls>,
+}
+
+/// By what rows are sorted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RowOrder {
+    /// Most recipients first.
+    #[default]
+    Recipients,
+    /// Names.
+    Name,
+    /// Most bytes first.
+    Size,
+}
+
+/// `http-access` and `http-api-key`.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct WebAccess {
+    /// In the order of the file: a network, and what its clients may do, if anything.
+    pub(crate) networks: Vec<(IpNet, Option<Role>)>,
+    /// Whoever sends one of them may do everything from anywhere.
+    pub(crate) keys: Vec<String>,
+}
+
+/// Never prints the keys.
+impl fmt::Debug for WebAccess {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let keys = self.keys.len();
+        f.debug_struct("WebAccess").field("networks", &self.networks).field("keys", &keys).finish()
+    }
+}
+
+impl WebAccess {
+    /// What may a client do that came from `address` and sent `key`? The first line that fits counts;
+    /// whoever none fits may do nothing.
+    #[must_use]
+    pub fn role(&self, address: IpAddr, key: Option<&[u8]>) -> Option<Role> {
+        if self.knows(key) {
+            return Some(Role::Admin);
+        }
+        let first = self.networks.iter().find(|(network, _)| network::holds(network, address));
+        first.and_then(|(_, role)| *role)
+    }
+
+    /// Is this one of the keys?
+    #[must_use]
+    pub fn knows(&self, key: Option<&[u8]>) -> bool {
+        let same = |known: &String, key| verify_slices_are_equal(known.as_bytes(), key).is_ok();
+        key.is_some_and(|key| self.keys.iter().any(|known| same(known, key)))
+    }
+
+    /// Networks whose clients may read.
+    fn readers(&self) -> impl Iterator<Item = &IpNet> {
+        self.networks.iter().filter(|(_, role)| role.is_some()).map(|(network, _)| network)
+    }
+
+    /// What may everybody do who can connect?
+    pub(crate) fn of_strangers(&self) -> Option<Role> {
+        let all = self.networks.iter().filter(|(network, _)| network.prefix_len() == 0);
+        all.filter_map(|(_, role)| *role).max()
+    }
+}
+
+impl WebMonitor {
+    /// Where it listens: nowhere if nobody may read, and on loopback alone if nobody else may.
+    #[must_use]
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        let by_key = !self.access.keys.is_empty();
+        if self.port == 0 || !by_key && self.access.readers().next().is_none() {
+            return Vec::new();
+        }
+        let from_elsewhere = by_key || self.access.readers().any(|n| !n.addr().is_loopback());
+        let addresses: [IpAddr; 2] = match from_elsewhere {
+            true => [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()],
+            false => [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()],
+        };
+        addresses.map(|address| SocketAddr::new(address, self.port)).to_vec()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Config;
+
+    const KEY: &str = "0123456789abcdef0123456789abcdef";
+
+    fn monitor(lines: &str) -> WebMonitor {
+        Config::from_text(lines).unwrap().server.web
+    }
+
+    #[test]
+    fn the_first_line_that_fits_a_client_says_what_it_may_do() {
+        let lines = "http-access 10.1.0.10 none\nhttp-access 10.1.0/24 admin\n\
+                     http-access 10.0.0.0/8 none\nhttp-access ::1 monitor,deny-logs\n\
+                     http-access 192.0.2.0/24 operator\nhttp-access 192.0.2.7 none\n";
+        let access = monitor(lines).access;
+        for (client, expected) in [
+            ("10.1.0.10", None),
+            ("10.1.0.11", Some(Role::Admin)),
+            ("10.2.0.1", None),
+            ("::1", Some(Role::Monitor)),
+            ("::2", None),
+            ("192.0.2.7", Some(Role::Operator)),
+            ("::ffff:192.0.2.7", Some(Role::Operator)),
+            ("127.0.0.1", None),
+        ] {
+            assert_eq!(access.role(client.parse().unwrap(), None), expected, "{client}");
+        }
+        assert_eq!(monitor("").access.role(IpAddr::V4(Ipv4Addr::LOCALHOST), None), None);
+    }
+
+    #[test]
+    fn old_lines_admit_whom_no_other_line_names() {
+        let lines = "http-mgmt-source 10.0.0.0/8\nno-http-mgmt-source 10.1.0.0/16\n\
+                     http-access 10.1.2.3 monitor\nhttp-access 10.2.0.0/16 none\n";
+        let access = monitor(lines).access;
+        for (client, expected) in [
+            ("10.3.0.1", Some(Role::Monitor)),
+            ("10.1.0.1", None),
+            ("10.1.2.3", Some(Role::Monitor)),
+            ("10.2.0.1", None),
+            ("192.0.2.1", None),
+        ] {
+            assert_eq!(access.role(client.parse().unwrap(), None), expected, "{client}");
+        }
+    }
+
+    #[test]
+    fn a_key_admits_from_anywhere() {
+        let access = monitor(&format!("http-api-key {KEY}\nhttp-access 0/0 none\n")).access;
+        let client = "198.51.100.1".parse().unwrap();
+        for (key, expected) in
+            [(None, false), (Some(KEY), true), (Some(&KEY[1..]), false), (Some(""), false)]
+        {
+            let expected = expected.then_some(Role::Admin);
+            assert_eq!(access.role(client, key.map(str::as_bytes)), expected, "{key:?}");
+        }
+        assert!(!format!("{access:?}").contains(KEY));
+        for wrong in ["short", "0123456789abcdef0123456789abcde-"] {
+            assert!(Config::from_text(&format!("http-api-key {wrong}")).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn the_port_is_opened_where_somebody_may_read() {
+        let any = "0.0.0.0:8080 [::]:8080";
+        let loopback = "127.0.0.1:8080 [::1]:8080";
+        for (lines, expected) in [
+            ("", ""),
+            ("http-mgmt-port 8080", ""),
+            ("http-access 10/8 none", ""),
+            ("http-access 127.0.0.1 monitor", loopback),
+            ("http-access 127/8 monitor\nhttp-access ::1 admin\nhttp-access 10/8 none", loopback),
+            ("http-access 127.0.0.1 monitor\nhttp-access 10/8 monitor", any),
+            ("http-access 0/0 monitor", any),
+            ("http-api-key 0123456789abcdef0123456789abcdef", any),
+            ("http-access 0/0 monitor\nhttp-mgmt-port 0", ""),
+            ("http-access ::1 monitor\nhttp-mgmt-port 81", "127.0.0.1:81 [::1]:81"),
+        ] {
+            let addresses = monitor(lines).addresses();
+            let text: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+            assert_eq!(text.join(" "), expected, "{lines}");
+        }
+    }
+
+    #[test]
+    fn defaults_are_those_of_the_table() {
+        let web = monitor("");
+        assert_eq!((web.port, web.max_items, web.order), (8080, 10, RowOrder::Recipients));
+        assert!(web.redirect_to_https && !web.log_requests && web.tls.is_none());
+        assert!(web.csrf_protection);
+        let web = monitor("http-default-sort-order name\nhttp-default-max-items 25\n");
+        assert_eq!((web.max_items, web.order), (25, RowOrder::Name));
+    }
+
+    #[test]
+    fn versions_and_ciphers_are_those_of_the_monitor() {
+        let lines = "smtp-server-tls-certificate /etc/convoy/mail.pem\n\
+                     smtp-listener 127.0.0.1:2525\nsmtp-server-tls-allow-tlsv1.3 no\n\
+                     smtp-server-tls-ciphers AES128\nhttp-tls-allow-tlsv1.2 no\n\
+                     http-tls-tlsv1.3-ciphersuites TLS_AES_256_GCM_SHA384\n\
+                     smtp-server-tls-ca-file /customers.pem\nhttp-tls-ca-file /admins.pem\n";
+        let tls = monitor(lines).tls.unwrap();
+        assert_eq!(tls.ca_file, Some("/admins.pem".into()));
+        assert_eq!((tls.versions.v1_2, tls.versions.v1_3), (false, true));
+        assert_eq!(tls.ciphers, "HIGH:!ADH:@STRENGTH");
+        assert_eq!(tls.ciphersuites.as_deref(), Some("TLS_AES_256_GCM_SHA384"));
+    }
+
+    #[test]
+    fn the_certificate_is_that_of_smtp_listeners() {
+        let certificate = "smtp-server-tls-certificate /etc/convoy/mail.pem\n";
+        let listener = "smtp-listener 127.0.0.1:2525\n";
+        let own = "<smtp-listener 127.0.0.1:2525>\n tls-certificate /x.pem\n</smtp-listener>\n";
+        for (lines, expected) in [
+            (format!("{certificate}{listener}"), true),
+            (listener.to_owned(), false),
+            // Nobody has looked at a file that no listener uses.
+            (format!("{certificate}{own}"), false),
+        ] {
+            assert_eq!(monitor(&lines).tls.is_some(), expected, "{lines}");
+        }
+    }
+}

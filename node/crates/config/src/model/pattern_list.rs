@@ -1,0 +1,264 @@
+//! `<pattern-list>`: which virtual MTA sends a message, by its header, sender and recipients.
+//!
+//! The first line that fits counts. When it names another list, that one decides alone.
+
+use std::collections::HashMap;
+
+use convoy_message::address::unquoted;
+
+use crate::syntax::regex_set::Patterns;
+
+/// What the lists look at.
+pub struct Letter<'a> {
+    /// The envelope sender without brackets; nothing for the empty one.
+    pub sender: &'a str,
+    /// Envelope recipients, in the order given.
+    pub recipients: &'a [String],
+    /// The text of the header with this name, as it stands behind the colon.
+    pub header: &'a dyn Fn(&str) -> Option<String>,
+}
+
+/// What a line looks at.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Subject {
+    /// `*`.
+    Anything,
+    Sender,
+    Recipient,
+    /// The header with this name, in lower case.
+    Header(String),
+}
+
+/// What becomes of a message that fits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// A virtual MTA or a pool sends it.
+    Vmta(String),
+    /// Another list decides, by its number.
+    List(usize),
+    /// The lists do not choose.
+    Nothing,
+}
+
+/// One line of a list.
+#[derive(Clone, Debug)]
+pub(crate) struct Line {
+    pub(crate) subject: Subject,
+    /// A pattern that compiles.
+    pub(crate) pattern: String,
+    pub(crate) outcome: Outcome,
+}
+
+/// One list. Lines have numbers, and those about the same subject are looked for together.
+#[derive(Clone, Debug)]
+struct PatternList {
+    outcomes: Vec<Outcome>,
+    recipients: Patterns,
+    senders: Patterns,
+    headers: Vec<(String, Patterns)>,
+    /// The first line that fits everything.
+    anything: Option<usize>,
+}
+
+impl PatternList {
+    fn new(lines: &[Line]) -> Self {
+        let about = |subject: &Subject| {
+            let numbered = lines.iter().enumerate().filter(|(_, line)| line.subject == *subject);
+            Patterns::new(numbered.map(|(number, line)| (number, line.pattern.as_str())))
+        };
+        let mut headers: Vec<(String, Patterns)> = Vec::new();
+        for line in lines {
+            if let Subject::Header(name) = &line.subject
+                && !headers.iter().any(|(known, _)| known == name)
+            {
+                headers.push((name.clone(), about(&line.subject)));
+            }
+        }
+        Self {
+            outcomes: lines.iter().map(|line| line.outcome.clone()).collect(),
+            recipients: about(&Subject::Recipient),
+            senders: about(&Subject::Sender),
+            headers,
+            anything: lines.iter().position(|line| line.subject == Subject::Anything),
+        }
+    }
+
+    /// The first line that fits whoever the recipient is.
+    fn for_all(&self, letter: &Letter<'_>) -> Option<usize> {
+        let by_header =
+            |(name, patterns): &(String, Patterns)| patterns.first(&(letter.header)(name)?);
+        let headers = self.headers.iter().filter_map(by_header);
+        let sender = self.senders.first(&unquoted(letter.sender));
+        headers.chain(sender).chain(self.anything).min()
+    }
+}
+
+/// All lists of a configuration.
+#[derive(Clone, Debug, Default)]
+pub struct PatternLists {
+    lists: Vec<PatternList>,
+    /// The numbers of those that have a name.
+    names: HashMap<String, usize>,
+}
+
+impl PatternLists {
+    /// Out of lists that do not lead back to themselves.
+    pub(crate) fn new(lists: &[Vec<Line>], names: HashMap<String, usize>) -> Self {
+        Self { lists: lists.iter().map(|lines| PatternList::new(lines)).collect(), names }
+    }
+
+    /// The virtual MTA or pool that a list gives a message. Where recipients differ, the first one
+    /// for whom there is any decides for all.
+    #[must_use]
+    pub fn choose(&self, list: &str, letter: &Letter<'_>) -> Option<&str> {
+        let first = *self.names.get(list)?;
+        // What is the same for all recipients is looked for once.
+        let mut for_all: Vec<Option<Option<usize>>> = vec![None; self.lists.len()];
+        letter.recipients.iter().find_map(|recipient| {
+            let recipient = unquoted(recipient);
+            let mut number = first;
+            loop {
+                let list = &self.lists[number];
+                let known = for_all[number].get_or_insert_with(|| list.for_all(letter));
+                let line = known.iter().copied().chain(list.recipients.first(&recipient)).min()?;
+                match &list.outcomes[line] {
+                    Outcome::Vmta(name) => return Some(name.as_str()),
+                    Outcome::List(next) => number = *next,
+                    Outcome::Nothing => return None,
+                }
+            }
+        })
+    }
+}
+
+/// The first of the calls, by list, that leads back to a list on the way to it.
+pub(crate) fn circle<T>(calls: &[Vec<(usize, T)>]) -> Option<&T> {
+    #[derive(Clone, Copy)]
+    enum State {
+        New,
+        OnTheWay,
+        Done,
+    }
+    let mut states = vec![State::New; calls.len()];
+    for start in 0..calls.len() {
+        // Each list on the way, and how many of its calls have been followed.
+        let mut way = vec![(start, 0)];
+        while let Some((list, followed)) = way.last_mut() {
+            let Some((next, call)) = calls[*list].get(*followed) else {
+                states[*list] = State::Done;
+                way.pop();
+                continue;
+            };
+            states[*list] = State::OnTheWay;
+            *followed += 1;
+            match states[*next] {
+                State::New => way.push((*next, 0)),
+                State::OnTheWay => return Some(call),
+                State::Done => {}
+            }
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(subject: Subject, pattern: &str, outcome: Outcome) -> Line {
+        Line { subject, pattern: pattern.to_owned(), outcome }
+    }
+
+    fn to(name: &str) -> Outcome {
+        Outcome::Vmta(name.to_owned())
+    }
+
+    fn header(name: &str) -> Subject {
+        Subject::Header(name.to_owned())
+    }
+
+    /// What list `a` makes of a message with the header `x-kind`.
+    fn chosen(
+        lists: &[Vec<Line>],
+        kind: Option<&str>,
+        sender: &str,
+        recipients: &[&str],
+    ) -> Option<String> {
+        let lists = PatternLists::new(lists, HashMap::from([("a".to_owned(), 0)]));
+        let header = |name: &str| kind.filter(|_| name == "x-kind").map(str::to_owned);
+        let recipients: Vec<String> = recipients.iter().map(|to| (*to).to_owned()).collect();
+        let letter = Letter { sender, recipients: &recipients, header: &header };
+        lists.choose("a", &letter).map(str::to_owned)
+    }
+
+    #[test]
+    fn the_first_line_that_fits_decides() {
+        let lists = [vec![
+            line(header("x-kind"), "^\\s*test", to("test")),
+            line(Subject::Recipient, "@slow", to("slow")),
+            line(Subject::Sender, "^news@", to("news")),
+            line(header("x-other"), "", to("other")),
+            line(Subject::Recipient, "@dull", Outcome::Nothing),
+            line(Subject::Recipient, "@fast", to("fast")),
+            line(header("x-kind"), "bulk", to("bulk")),
+        ]];
+        for (kind, sender, recipients, expected) in [
+            (Some(" test 7"), "news@a.example", &["x@slow.example"][..], Some("test")),
+            (Some(" a test"), "news@a.example", &["x@slow.example"], Some("slow")),
+            (None, "NEWS@a.example", &["x@fast.example"], Some("news")),
+            (None, "\"news\"@a.example", &["x@fast.example"], Some("news")),
+            (None, "", &["x@fast.example"], Some("fast")),
+            (Some(" bulk"), "", &["x@y.example"], Some("bulk")),
+            (Some(" bulk"), "", &["x@dull.example"], None),
+            (None, "", &["x@y.example"], None),
+            (None, "", &[], None),
+            // The first recipient for whom there is a virtual MTA.
+            (None, "", &["x@y.example", "x@fast.example", "x@slow.example"], Some("fast")),
+            (None, "", &["x@dull.example", "x@slow.example", "x@fast.example"], Some("slow")),
+            (Some(" bulk"), "", &["x@y.example", "x@slow.example"], Some("bulk")),
+        ] {
+            let found = chosen(&lists, kind, sender, recipients);
+            assert_eq!(found.as_deref(), expected, "{kind:?} {sender} {recipients:?}");
+        }
+    }
+
+    #[test]
+    fn another_list_decides_alone() {
+        let lists = [
+            vec![
+                line(Subject::Sender, "^a", Outcome::List(1)),
+                line(Subject::Recipient, "^b", Outcome::List(2)),
+                line(Subject::Anything, "", to("last")),
+            ],
+            vec![
+                line(Subject::Recipient, "^x", to("x")),
+                line(Subject::Recipient, "^y", Outcome::List(2)),
+            ],
+            vec![line(Subject::Anything, "", to("any"))],
+        ];
+        for (sender, recipients, expected) in [
+            ("a", &["x"][..], Some("x")),
+            ("a", &["y"], Some("any")),
+            ("a", &["z"], None),
+            ("a", &["z", "z", "y", "x"], Some("any")),
+            ("c", &["b"], Some("any")),
+            ("c", &["x"], Some("last")),
+        ] {
+            let found = chosen(&lists, None, sender, recipients);
+            assert_eq!(found.as_deref(), expected, "{sender} {recipients:?}");
+        }
+    }
+
+    #[test]
+    fn lists_that_lead_back_to_themselves_are_found() {
+        let check = |calls: &[Vec<(usize, &str)>], expected: Option<&str>| {
+            assert_eq!(circle(calls).copied(), expected, "{calls:?}");
+        };
+        check(&[], None);
+        check(&[vec![]], None);
+        check(&[vec![(0, "a-a")]], Some("a-a"));
+        check(&[vec![(1, "a-b"), (2, "a-c")], vec![(2, "b-c")], vec![]], None);
+        check(&[vec![(1, "a-b")], vec![(2, "b-c")], vec![(1, "c-b")]], Some("c-b"));
+        check(&[vec![], vec![(0, "b-a"), (2, "b-c")], vec![(1, "c-b")]], Some("c-b"));
+    }
+}

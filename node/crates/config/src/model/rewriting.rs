@@ -1,0 +1,209 @@
+//! `<rewrite-list>`: senders, recipients and authors that mail gets in the place of its own.
+//!
+//! Addresses are texts here, the empty one is that of notices.
+
+use convoy_message::address::{needs_no_quotes, unquoted};
+
+use crate::resolve::domains::matches;
+use crate::syntax::network::{DomainPattern, domain_to_ascii, parse_host};
+
+/// A side of an address that a rule says nothing about.
+const ANY: &str = "*";
+
+/// What a rule looks for, or puts in its place. None stands for `*`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Form {
+    /// `<>`.
+    Null,
+    Address {
+        local: Option<String>,
+        domain: Option<String>,
+    },
+}
+
+/// `FROM TO`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Rule {
+    from: Form,
+    to: Form,
+}
+
+/// One list; of each kind of rule the first that fits counts.
+#[derive(Clone, Debug, Default)]
+pub struct RewriteList {
+    /// `mail-from`.
+    pub(crate) senders: Vec<Rule>,
+    /// `from-domain`.
+    pub(crate) authors: Vec<(DomainPattern, String)>,
+}
+
+impl Form {
+    fn parse(text: &str) -> Result<Self, String> {
+        if text == "<>" {
+            return Ok(Self::Null);
+        }
+        let wrong = || format!("`{text}` is none of USER@DOMAIN, *@DOMAIN, USER@*, *@* and <>");
+        let (local, domain) = text.rsplit_once('@').ok_or_else(wrong)?;
+        let side = |side: &str, is_fit: &dyn Fn(&str) -> bool| match side {
+            ANY => Some(None),
+            side => (!side.contains('*') && is_fit(side)).then(|| Some(side.to_owned())),
+        };
+        let local = side(local, &is_local).ok_or_else(wrong)?;
+        let domain = side(domain, &is_domain).ok_or_else(wrong)?;
+        Ok(Self::Address { local, domain })
+    }
+
+    /// Case does not matter.
+    fn holds(&self, address: &str) -> bool {
+        match (self, address.rsplit_once('@')) {
+            (Self::Null, _) => address.is_empty(),
+            (Self::Address { local, domain }, Some(sides)) => {
+                let is_same =
+                    |wanted: &str| wanted.to_lowercase() == unquoted(sides.0).to_lowercase();
+                local.as_deref().is_none_or(is_same)
+                    && domain.as_deref().is_none_or(|wanted| ascii(wanted) == ascii(sides.1))
+            }
+            (Self::Address { .. }, None) => false,
+        }
+    }
+
+    /// What `*` stands for is taken out of `address`.
+    fn applied_to(&self, address: &str) -> String {
+        let Self::Address { local, domain } = self else { return String::new() };
+        let (own_local, own_domain) = address.rsplit_once('@').unwrap_or_default();
+        let [local, domain] = [(local, own_local), (domain, own_domain)]
+            .map(|(side, own)| side.as_deref().unwrap_or(own));
+        format!("{local}@{domain}")
+    }
+}
+
+fn ascii(domain: &str) -> String {
+    domain_to_ascii(domain).unwrap_or_else(|| domain.to_lowercase())
+}
+
+fn is_local(text: &str) -> bool {
+    needs_no_quotes(text) && !text.contains(char::is_whitespace)
+}
+
+fn is_domain(text: &str) -> bool {
+    !text.starts_with('{') && parse_host(text).is_ok()
+}
+
+impl Rule {
+    /// Reads both sides of a rule. An error comes with the number of the side that is wrong.
+    pub(crate) fn parse(from: &str, to: &str) -> Result<Self, (usize, String)> {
+        let rule = Self {
+            from: Form::parse(from).map_err(|message| (0, message))?,
+            to: Form::parse(to).map_err(|message| (1, message))?,
+        };
+        if !to.is_ascii() {
+            return Err((1, format!("`{to}` has letters that not every server takes")));
+        }
+        if rule.from == Form::Null && to.contains(ANY) {
+            return Err((1, format!("`{to}`: there is nothing in <> that `*` could stand for")));
+        }
+        Ok(rule)
+    }
+}
+
+/// What the first rule that fits makes of an address; none if that is the address itself.
+fn rewritten(rules: &[Rule], address: &str) -> Option<String> {
+    let rule = rules.iter().find(|rule| rule.from.holds(address))?;
+    Some(rule.to.applied_to(address)).filter(|new| new != address)
+}
+
+impl RewriteList {
+    /// The envelope sender in the place of this one.
+    #[must_use]
+    pub fn sender(&self, sender: &str) -> Option<String> {
+        rewritten(&self.senders, sender)
+    }
+
+    /// The domain in the place of this one in the `From` header.
+    #[must_use]
+    pub fn author_domain(&self, domain: &str) -> Option<&str> {
+        let domain = ascii(domain);
+        let fits = |(pattern, _): &&(DomainPattern, String)| matches(pattern, &domain);
+        self.authors.iter().find(fits).map(|(_, new)| new.as_str()).filter(|new| *new != domain)
+    }
+
+    /// Does it say anything about the `From` header?
+    #[must_use]
+    pub const fn has_authors(&self) -> bool {
+        !self.authors.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn list(rules: &[(&str, &str)]) -> RewriteList {
+        let senders = rules.iter().map(|(from, to)| Rule::parse(from, to).unwrap()).collect();
+        RewriteList { senders, ..RewriteList::default() }
+    }
+
+    #[test]
+    fn what_an_asterisk_stands_for_is_carried_over() {
+        for (from, to, sender, expected) in [
+            ("*@a.example", "*@b.example", "x@A.example", Some("x@b.example")),
+            ("*@a.example", "*@b.example", "x@sub.a.example", None),
+            ("*@a.example", "*@b.example", "", None),
+            ("foo@*", "*@b.example", "Foo@x.example", Some("Foo@b.example")),
+            ("foo@*", "bar@*", "foo@x.example", Some("bar@x.example")),
+            ("a@b.example", "c@d.example", "A@b.example", Some("c@d.example")),
+            ("a..@b.example", "c..d@*", "\"a..\"@b.example", Some("c..d@b.example")),
+            ("*@*", "news@b.example", "x@y.example", Some("news@b.example")),
+            ("*@*", "<>", "x@y.example", Some("")),
+            ("*@*", "news@b.example", "", None),
+            ("<>", "news@b.example", "", Some("news@b.example")),
+            ("<>", "news@b.example", "x@y.example", None),
+            ("*@*", "*@*", "x@y.example", None),
+            (
+                "*@b\u{fc}cher.example",
+                "*@b.example",
+                "x@xn--bcher-kva.example",
+                Some("x@b.example"),
+            ),
+            ("*@*", "*@b.example", "\"a@b\"@y.example", Some("\"a@b\"@b.example")),
+        ] {
+            let found = list(&[(from, to)]).sender(sender);
+            assert_eq!(found.as_deref(), expected, "{from} {to}: {sender}");
+        }
+    }
+
+    #[test]
+    fn the_first_rule_that_fits_counts() {
+        let list = list(&[
+            ("boss@a.example", "boss@a.example"),
+            ("*@a.example", "*@b.example"),
+            ("*@*", "*@c.example"),
+        ]);
+        for (sender, expected) in [
+            ("boss@a.example", None),
+            ("x@a.example", Some("x@b.example")),
+            ("x@z.example", Some("x@c.example")),
+        ] {
+            assert_eq!(list.sender(sender).as_deref(), expected, "{sender}");
+        }
+    }
+
+    #[test]
+    fn rules_that_mean_nothing_are_refused() {
+        for (from, to) in [
+            ("a", "b@c.example"),
+            ("a@b.example", "c"),
+            ("a*@b.example", "c@d.example"),
+            ("*@*.b.example", "*@d.example"),
+            ("a@b.example", "@d.example"),
+            ("a b@c.example", "<>"),
+            ("a@b..example", "<>"),
+            ("", "<>"),
+            ("<>", "*@b.example"),
+            ("<>", "a@*"),
+            ("a@b.example", "a@b\u{fc}cher.example"),
+        ] {
+            assert!(Rule::parse(from, to).is_err(), "{from} {to}");
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! `<mx-rollup-list>`: domains with the same mail exchangers have one queue, `NAME.rollup`.
+
+use std::collections::{BTreeSet, HashMap};
+
+use crate::Config;
+use crate::resolve::domains::{matches, patterns_of};
+use crate::settings::DeliveryType;
+use crate::syntax::network::{DomainPattern, literal_address};
+
+/// How the names of such queues end. No domain of the DNS does.
+pub(crate) const ENDING: &str = ".rollup";
+
+/// Is this the name of a queue that many domains have together?
+#[must_use]
+pub fn is_rollup(domain: &str) -> bool {
+    domain.ends_with(ENDING)
+}
+
+/// `mx PATTERN NAME.rollup [rollup-by-ip]`.
+pub(crate) struct Line {
+    pub(crate) patterns: Vec<DomainPattern>,
+    pub(crate) name: String,
+    pub(crate) by_ip: bool,
+}
+
+/// What the lines with one name say.
+#[derive(Clone, Debug)]
+pub struct Rollup {
+    /// The domain of its queues.
+    pub name: String,
+    /// Hosts with the same address are the same, whatever they are called: `rollup-by-ip`.
+    pub by_ip: bool,
+    /// Exchangers that a domain must have, all of them.
+    named: Vec<String>,
+    /// Any others fit one of these.
+    patterns: Vec<DomainPattern>,
+}
+
+impl Rollup {
+    /// Do all of its domains have the same exchangers?
+    #[must_use]
+    pub const fn has_same_hosts(&self) -> bool {
+        self.patterns.is_empty()
+    }
+
+    /// Does a domain with these exchangers of lowest preference belong to it?
+    fn takes(&self, exchangers: &[&str]) -> bool {
+        let fits = |host: &&str| {
+            self.named.iter().any(|named| named == host)
+                || self.patterns.iter().any(|pattern| matches(pattern, host))
+        };
+        self.named.iter().all(|named| exchangers.contains(&named.as_str()))
+            && (self.patterns.is_empty() || exchangers.iter().all(fits))
+    }
+}
+
+/// All lists.
+#[derive(Clone, Debug, Default)]
+pub struct Rollups {
+    /// In the order in which they are named first.
+    all: Vec<Rollup>,
+    /// Which of them have a line with this pattern.
+    by_pattern: HashMap<DomainPattern, BTreeSet<usize>>,
+}
+
+impl Rollups {
+    pub(crate) fn new(lines: impl IntoIterator<Item = Line>) -> Self {
+        let mut rollups = Self::default();
+        for Line { patterns, name, by_ip } in lines {
+            let known = rollups.all.iter().position(|rollup| rollup.name == name);
+            let place = known.unwrap_or(rollups.all.len());
+            if known.is_none() {
+                let (named, patterns) = (Vec::new(), Vec::new());
+                rollups.all.push(Rollup { name, by_ip: false, named, patterns });
+            }
+            let rollup = &mut rollups.all[place];
+            rollup.by_ip |= by_ip;
+            for pattern in patterns {
+                if let DomainPattern::Exact(host) = &pattern {
+                    rollup.named.push(host.clone());
+                } else {
+                    rollup.patterns.push(pattern.clone());
+                }
+                rollups.by_pattern.entry(pattern).or_default().insert(place);
+            }
+        }
+        rollups
+    }
+
+    /// Is there no list, or nothing in it?
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// The rollup of a domain with these exchangers of lowest preference, in lower case: the first
+    /// that fits.
+    #[must_use]
+    pub fn of(&self, exchangers: &[&str]) -> Option<&Rollup> {
+        let patterns = exchangers.iter().flat_map(|host| patterns_of(host));
+        let patterns = patterns.chain([DomainPattern::Any]);
+        let near: BTreeSet<usize> =
+            patterns.filter_map(|p| self.by_pattern.get(&p)).flatten().copied().collect();
+        near.into_iter().map(|place| &self.all[place]).find(|rollup| rollup.takes(exchangers))
+    }
+
+    /// The one of this name.
+    #[must_use]
+    pub fn named(&self, name: &str) -> Option<&Rollup> {
+        self.all.iter().find(|rollup| rollup.name == name)
+    }
+}
+
+impl Config {
+    /// Do a queue's mail exchangers decide whether its mail goes into that of a rollup?
+    #[must_use]
+    pub fn may_roll_up(&self, domain: &str, vmta: &str) -> bool {
+        if self.rollups.is_empty() || is_rollup(domain) || literal_address(domain).is_some() {
+            return false;
+        }
+        let settings = self.queue(domain, vmta);
+        !settings.disable_mx_rollup
+            && settings.smtp_hosts.is_empty()
+            && settings.delivery_type == DeliveryType::Smtp
+    }
+
+    /// Does each message of a queue go to the exchangers of its own domain? With `smtp-hosts` and no
+    /// list, the name of a rollup is one like any other.
+    #[must_use]
+    pub fn is_shared(&self, domain: &str, vmta: &str) -> bool {
+        is_rollup(domain)
+            && (!self.rollups.is_empty() || self.queue(domain, vmta).smtp_hosts.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_base::id::DEFAULT_VMTA;
+
+    use super::*;
+
+    const LIST: &str = "<mx-rollup-list>\n\
+        mx mx1.domain.example domain.rollup\n mx MX2.domain.example Domain.rollup\n\
+        mx mx1.domain2.example domain2.rollup\n</mx-rollup-list>\n\
+        <mx-rollup-list >\n mx *.mail.example mail.rollup rollup-by-ip\n\
+        mx mx.both.example both.rollup\n mx *.both.example both.rollup\n</mx-rollup-list>\n";
+
+    #[test]
+    fn a_rollup_has_all_that_are_named_and_fits_all_that_there_are() {
+        let config = Config::from_text(LIST).unwrap();
+        for (exchangers, expected) in [
+            ("mx1.domain.example mx2.domain.example", Some("domain.rollup")),
+            ("mx1.domain.example", None),
+            ("mx1.domain.example mx2.domain.example mx3.domain.example", Some("domain.rollup")),
+            ("mx1.domain2.example mx2.domain2.example", Some("domain2.rollup")),
+            ("mx1.mail.domain.example", None),
+            ("a.mail.example b.mail.example", Some("mail.rollup")),
+            ("a.mail.example mx.other.example", None),
+            ("mail.example", None),
+            ("mx.both.example", Some("both.rollup")),
+            ("mx.both.example b.both.example", Some("both.rollup")),
+            ("b.both.example", None),
+            ("", None),
+        ] {
+            let hosts: Vec<&str> = exchangers.split_whitespace().collect();
+            let found = config.rollups.of(&hosts).map(|rollup| rollup.name.as_str());
+            assert_eq!(found, expected, "{exchangers}");
+        }
+        let by_ip = |name| config.rollups.named(name).map(|rollup| rollup.by_ip);
+        assert_eq!((by_ip("mail.rollup"), by_ip("domain.rollup")), (Some(true), Some(false)));
+    }
+
+    #[test]
+    fn domains_with_a_route_of_their_own_stay_where_they_are() {
+        let sections = "<domain own.example>\n disable-mx-rollup yes\n</domain>\n\
+            <domain routed.example>\n smtp-hosts mx.example\n</domain>\n\
+            <domain gone.example>\n type discard\n</domain>\n\
+            <domain routed.rollup>\n smtp-hosts mx.example\n</domain>\n";
+        let config = Config::from_text(&format!("{LIST}{sections}")).unwrap();
+        for (domain, expected) in [
+            ("x.example", true),
+            ("own.example", false),
+            ("routed.example", false),
+            ("gone.example", false),
+            ("[192.0.2.1]", false),
+            ("domain.rollup", false),
+        ] {
+            assert_eq!(config.may_roll_up(domain, DEFAULT_VMTA), expected, "{domain}");
+        }
+        assert!(config.is_shared("routed.rollup", DEFAULT_VMTA));
+        assert!(!config.is_shared("x.example", DEFAULT_VMTA));
+        let config = Config::from_text(sections).unwrap();
+        assert!(!config.may_roll_up("x.example", DEFAULT_VMTA));
+        assert!(!config.is_shared("routed.rollup", DEFAULT_VMTA), "it has hosts of its own");
+        assert!(config.is_shared("mail.rollup", DEFAULT_VMTA), "its list may have gone");
+    }
+}

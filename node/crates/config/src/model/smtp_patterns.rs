@@ -1,0 +1,274 @@
+//! `<smtp-pattern-list>`: what replies of other servers cause. The first rule that matches counts.
+
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+
+use crate::syntax::regex_set::Patterns;
+use crate::syntax::value;
+
+/// How long something lasts that a reply began.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Lasting {
+    /// As long as the settings of the domain say.
+    #[default]
+    Configured,
+    /// Until somebody ends it.
+    Endless,
+    /// For this time.
+    For(Duration),
+}
+
+impl Lasting {
+    /// When it ends, if it began at `since`. `configured` is the time in the settings of the
+    /// domain; none for never.
+    #[must_use]
+    pub fn end(self, since: Timestamp, configured: Option<Duration>) -> Option<Timestamp> {
+        let time = match self {
+            Self::Configured => configured,
+            Self::Endless => None,
+            Self::For(time) => Some(time),
+        };
+        time.map(|time| since + time)
+    }
+}
+
+/// A change of the mode of a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ModeAction {
+    /// `mode=normal`.
+    Normal,
+    /// `mode=backoff`, with `backoff-to-normal-after` if it is given.
+    Backoff(Lasting),
+}
+
+/// What is done with the queue, or the host, that a reply came from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Course {
+    /// `skip-mx`: the host is left, whatever it said of a recipient, and the next one is tried.
+    SkipMx,
+    /// `defer-queue`: the whole queue waits as after a failed attempt.
+    DeferQueue,
+    /// `bounce-queue`: everything in the queue bounces.
+    BounceQueue,
+}
+
+/// All that a rule asks for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Actions {
+    /// A change of mode.
+    pub mode: Option<ModeAction>,
+    /// What becomes of the session and its queue.
+    pub course: Option<Course>,
+    /// `bounce-rcpt`: a recipient that is refused for now bounces.
+    pub bounce_rcpt: bool,
+    /// `disable-source-ip`, with `reenable-after` if it is given.
+    pub disable_source: Option<Lasting>,
+}
+
+/// `reply /PATTERN/ ACTIONS`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplyRule {
+    /// The pattern as it is written, without its slashes.
+    pub pattern: String,
+    /// What it causes.
+    pub actions: Actions,
+}
+
+/// One `<smtp-pattern-list>`.
+#[derive(Clone, Debug)]
+pub struct ReplyPatterns {
+    name: String,
+    rules: Vec<ReplyRule>,
+    patterns: Patterns,
+}
+
+const ACTIONS: &str = "mode=normal, mode=backoff, backoff-to-normal-after=TIME, skip-mx, \
+     bounce-queue, bounce-rcpt, disable-source-ip, reenable-after=TIME, defer-queue";
+
+impl ReplyPatterns {
+    /// A list out of patterns that compile.
+    pub(crate) fn new(name: &str, rules: Vec<ReplyRule>) -> Self {
+        let patterns = Patterns::new(rules.iter().map(|rule| rule.pattern.as_str()).enumerate());
+        Self { name: name.to_owned(), rules, patterns }
+    }
+
+    /// Name of the list.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The first rule that matches a reply: its code, a blank, and its text, lines joined by blanks.
+    #[must_use]
+    pub fn find(&self, reply: &str) -> Option<&ReplyRule> {
+        self.patterns.first(reply).map(|number| &self.rules[number])
+    }
+}
+
+/// What is wrong with a list of actions: where, and what.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Wrong {
+    pub(crate) word: String,
+    pub(crate) message: String,
+}
+
+impl Wrong {
+    fn new(word: &str, message: impl Into<String>) -> Self {
+        Self { word: word.to_owned(), message: message.into() }
+    }
+}
+
+/// Reads `ACTION[,ACTION...]`.
+pub(crate) fn parse_actions(text: &str) -> Result<Actions, Wrong> {
+    let mut actions = Actions::default();
+    for word in text.split(',').map(str::trim) {
+        let (name, value) = match word.split_once('=') {
+            Some((name, value)) => (name.trim(), Some(value.trim())),
+            None => (word, None),
+        };
+        match (name.to_ascii_lowercase().as_str(), value) {
+            ("mode", Some(value)) => add_mode(&mut actions, word, value)?,
+            ("backoff-to-normal-after", Some(time)) => match &mut actions.mode {
+                Some(ModeAction::Backoff(lasting)) => set_time(lasting, word, time)?,
+                Some(ModeAction::Normal) | None => {
+                    return Err(Wrong::new(word, "backoff-to-normal-after follows mode=backoff"));
+                }
+            },
+            ("skip-mx", None) => add_course(&mut actions, word, Course::SkipMx)?,
+            ("bounce-queue", None) => add_course(&mut actions, word, Course::BounceQueue)?,
+            ("defer-queue", None) => add_course(&mut actions, word, Course::DeferQueue)?,
+            ("bounce-rcpt", None) => actions.bounce_rcpt = true,
+            ("disable-source-ip", None) => _ = actions.disable_source.get_or_insert_default(),
+            ("reenable-after", Some(time)) => match &mut actions.disable_source {
+                Some(lasting) => set_time(lasting, word, time)?,
+                None => return Err(Wrong::new(word, "reenable-after follows disable-source-ip")),
+            },
+            _ => return Err(Wrong::new(word, format!("`{word}` is not one of {ACTIONS}"))),
+        }
+    }
+    Ok(actions)
+}
+
+fn add_mode(actions: &mut Actions, word: &str, value: &str) -> Result<(), Wrong> {
+    let mode = match value.to_ascii_lowercase().as_str() {
+        "normal" => ModeAction::Normal,
+        "backoff" => ModeAction::Backoff(Lasting::Configured),
+        _ => return Err(Wrong::new(word, format!("`{value}` is not normal or backoff"))),
+    };
+    if actions.mode.is_some_and(|earlier| earlier != mode) {
+        return Err(Wrong::new(word, "a rule has one mode"));
+    }
+    actions.mode = Some(mode);
+    Ok(())
+}
+
+/// Of two that go together the one that reaches further counts.
+fn add_course(actions: &mut Actions, word: &str, course: Course) -> Result<(), Wrong> {
+    actions.course = match (actions.course, course) {
+        (Some(Course::SkipMx), Course::BounceQueue)
+        | (Some(Course::BounceQueue), Course::SkipMx) => {
+            return Err(Wrong::new(word, "skip-mx and bounce-queue exclude each other"));
+        }
+        (Some(Course::BounceQueue), _) | (_, Course::BounceQueue) => Some(Course::BounceQueue),
+        (Some(Course::DeferQueue), _) | (_, Course::DeferQueue) => Some(Course::DeferQueue),
+        (Some(Course::SkipMx) | None, Course::SkipMx) => Some(Course::SkipMx),
+    };
+    Ok(())
+}
+
+fn set_time(lasting: &mut Lasting, word: &str, time: &str) -> Result<(), Wrong> {
+    if *lasting != Lasting::Configured {
+        return Err(Wrong::new(word, "this time is given twice"));
+    }
+    *lasting = if time.eq_ignore_ascii_case("never") {
+        Lasting::Endless
+    } else {
+        Lasting::For(value::parse_time(time).map_err(|message| Wrong::new(word, message))?)
+    };
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Lasting = Lasting::For(Duration::from_secs(3600));
+
+    #[test]
+    fn actions_are_read_in_any_sensible_combination() {
+        let none = Actions::default();
+        let mode = |mode| Actions { mode: Some(mode), ..none };
+        let course = |course| Actions { course: Some(course), ..none };
+        let disable = |lasting| Actions { disable_source: Some(lasting), ..none };
+        for (text, expected) in [
+            ("mode=normal", mode(ModeAction::Normal)),
+            ("Mode=Backoff", mode(ModeAction::Backoff(Lasting::Configured))),
+            ("mode=backoff,backoff-to-normal-after=1h", mode(ModeAction::Backoff(HOUR))),
+            (
+                "mode=backoff, backoff-to-normal-after=never",
+                mode(ModeAction::Backoff(Lasting::Endless)),
+            ),
+            ("skip-mx", course(Course::SkipMx)),
+            ("bounce-queue", course(Course::BounceQueue)),
+            ("defer-queue,skip-mx", course(Course::DeferQueue)),
+            ("bounce-rcpt", Actions { bounce_rcpt: true, ..none }),
+            ("disable-source-ip", disable(Lasting::Configured)),
+            (
+                "mode=backoff,disable-source-ip,reenable-after=1h",
+                Actions { mode: Some(ModeAction::Backoff(Lasting::Configured)), ..disable(HOUR) },
+            ),
+        ] {
+            assert_eq!(parse_actions(text), Ok(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn actions_that_make_no_sense_are_named() {
+        for (text, word, message) in [
+            ("", "", "is not one of"),
+            ("mode=slow", "mode=slow", "not normal or backoff"),
+            ("mode=backoff,mode=normal", "mode=normal", "one mode"),
+            ("skip-mx,bounce-queue", "bounce-queue", "exclude"),
+            ("bounce-queue,skip-mx", "skip-mx", "exclude"),
+            ("reenable-after=1h,disable-source-ip", "reenable-after=1h", "follows"),
+            ("backoff-to-normal-after=1h", "backoff-to-normal-after=1h", "follows mode=backoff"),
+            (
+                "disable-source-ip,reenable-after=1h,reenable-after=2h",
+                "reenable-after=2h",
+                "given twice",
+            ),
+            ("disable-source-ip,reenable-after=soon", "reenable-after=soon", "not a time"),
+            ("skip-mx=yes", "skip-mx=yes", "is not one of"),
+        ] {
+            let wrong = parse_actions(text).unwrap_err();
+            assert_eq!(wrong.word, word, "{text}");
+            assert!(wrong.message.contains(message), "{text}: {}", wrong.message);
+        }
+    }
+
+    #[test]
+    fn the_first_rule_that_matches_is_found() {
+        let rule =
+            |pattern: &str| ReplyRule { pattern: pattern.to_owned(), actions: Actions::default() };
+        let list = ReplyPatterns::new("l", vec![rule("^45"), rule("^4"), rule("^452")]);
+        for (reply, found) in [("452 no", Some("^45")), ("421 no", Some("^4")), ("250 ok", None)] {
+            let rule = list.find(reply);
+            assert_eq!(rule.map(|rule| rule.pattern.as_str()), found, "{reply}");
+        }
+    }
+
+    #[test]
+    fn an_end_comes_from_the_action_or_from_the_settings() {
+        let since = Timestamp(1000);
+        let second = Some(Duration::from_secs(1));
+        for (lasting, configured, end) in [
+            (Lasting::Configured, None, None),
+            (Lasting::Configured, second, Some(Timestamp(2000))),
+            (Lasting::Endless, second, None),
+            (Lasting::For(Duration::from_secs(2)), second, Some(Timestamp(3000))),
+        ] {
+            assert_eq!(lasting.end(since, configured), end, "{lasting:?}");
+        }
+    }
+}

@@ -1,0 +1,373 @@
+//! From checked sections to the typed, effective settings.
+
+mod acct_file;
+mod api;
+mod cold_vmta;
+mod dns;
+mod domain;
+mod domain_keys;
+mod dummy_smtp;
+mod egress;
+mod host_limits;
+mod included_headers;
+mod listener;
+mod pattern_list;
+mod privacy;
+mod processors;
+mod rewriting;
+mod rollups;
+mod server;
+mod signature;
+mod source;
+mod user;
+mod virtual_mta;
+mod web;
+mod webhook;
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use convoy_message::RecordType;
+use convoy_message::address::unquoted;
+
+pub(crate) use self::domain::{domain_settings, limit_in_backoff};
+pub(crate) use self::listener::tls_faults;
+pub(crate) use self::pattern_list::{Order, orders};
+pub(crate) use self::processors::is_complete;
+pub(crate) use self::signature::identity;
+pub(crate) use self::source::source_settings;
+use super::domains::DomainTable;
+use super::precedence::{Settings, View};
+use super::rules::{Levels, Rules, SourceTable};
+use crate::diagnostic::{Diagnostic, Diagnostics};
+use crate::model::address_list::Addresses;
+use crate::model::bounce_categories::BounceCategories;
+use crate::model::processors::Reads;
+use crate::model::smtp_patterns::{ReplyPatterns, ReplyRule, parse_actions};
+use crate::schema::checker::{Checked, Setting};
+use crate::schema::directive::{Kind, Scope};
+use crate::schema::record_fields;
+use crate::settings::{AcctFile, CipherReference, Config, FieldItem, FileReference};
+use crate::syntax::macros::Macros;
+use crate::syntax::network::{DomainPattern, domain_to_ascii, parse_network};
+use crate::syntax::position::Text;
+use crate::syntax::value::{self, Value};
+
+/// Builds a configuration out of the top level's content. What cannot be built is left out and
+/// reported.
+pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnostics) -> Config {
+    let macros = Macros::define(&root.macros, diagnostics);
+    let global = Settings::new(root.settings.iter().cloned());
+    let proxies = egress::proxies(root, diagnostics);
+    let ways = egress::Ways::new(Scope::Global, &global, &proxies, diagnostics);
+    let source_hosts = egress::Ways::default().within(&ways);
+    let mut server = server::server(&global, root, host_name, source_hosts, diagnostics);
+    let listeners = listener::listeners(root, diagnostics);
+    server.web.tls = listener::usual_tls(&listeners, &global).map(|usual| web::tls(usual, &global));
+    server.dummy_smtp = dummy_smtp::dummy_smtp(&global, &listeners, diagnostics);
+    let acct_files = acct_file::acct_files(root, diagnostics);
+    let processors = processors::processors(root, &macros, diagnostics);
+    let mut relay = relay(&global, &server.local_names, &macros, diagnostics);
+    processors::open_to_all(&processors, &mut relay);
+    let domains = levels(root, &macros, &server.local_names, diagnostics);
+    let rules = Rules {
+        has_redirections: domains.has("queue-to"),
+        bounces_read: processors::read_here(&domains, Reads::Bounces),
+        complaints_read: processors::read_here(&domains, Reads::Complaints),
+        domains,
+        warms_up: false,
+        sources: sources(&global, root),
+        relay,
+        aside: processors::aside(),
+        address_lists: processors::named_lists(root, &macros, diagnostics),
+        includes_headers: false,
+        categories: categories(root),
+        headers: headers(&acct_files),
+        report_fields: report_fields(&acct_files),
+    };
+    let mut config = Config {
+        listeners,
+        api: api::api(root, &global, diagnostics),
+        users: user::users(root, diagnostics),
+        vmtas: virtual_mta::virtual_mtas(root, &ways, &proxies, diagnostics),
+        pools: virtual_mta::pools(root),
+        source_groups: source::source_groups(root),
+        reply_patterns: reply_patterns(root, diagnostics),
+        rewrite_lists: rewriting::rewrite_lists(root, &macros, diagnostics),
+        pattern_lists: pattern_list::pattern_lists(root, diagnostics),
+        precached: dns::precached(root, diagnostics),
+        rollups: rollups::rollups(root, &macros, diagnostics),
+        host_limits: host_limits::host_limits(&global, &macros, diagnostics),
+        acct_files,
+        processors,
+        domain_keys: domain_keys::domain_keys(root, &global, &macros, diagnostics),
+        signing_keys: HashMap::new(),
+        file_positions: file_positions(root),
+        cipher_positions: cipher_positions(root),
+        server,
+        is_part: false,
+        rules,
+    };
+    included_headers::add(root, &global, &mut config, diagnostics);
+    cold_vmta::add(root, &mut config, diagnostics);
+    config
+}
+
+/// The sections with this tag, in file order.
+fn sections(of: &Checked, scope: Scope) -> impl Iterator<Item = &Checked> {
+    of.sections.iter().filter(move |section| section.scope == scope)
+}
+
+/// The sections with this tag, those with the same name merged, in the order of their first.
+fn merged(root: &Checked, scope: Scope) -> Vec<(&Checked, Settings)> {
+    let mut all: Vec<(&Checked, Settings)> = Vec::new();
+    let mut places: HashMap<&str, usize> = HashMap::new();
+    for section in sections(root, scope) {
+        let place = *places.entry(section.name.as_str()).or_insert(all.len());
+        if place == all.len() {
+            all.push((section, Settings::default()));
+        }
+        all[place].1.extend(section.settings.iter().cloned());
+    }
+    all
+}
+
+fn levels(
+    root: &Checked,
+    macros: &Macros,
+    local_names: &[String],
+    diagnostics: &mut Diagnostics,
+) -> Levels {
+    let patterns = Patterns { macros, local_names };
+    let global = domain_table(std::iter::once(root), &patterns, diagnostics);
+    let mut levels = Levels::new(global);
+    for (vmta, parts) in by_name(root, Scope::VirtualMta) {
+        let table = domain_table(parts.into_iter(), &patterns, diagnostics);
+        if !table.is_empty() {
+            levels.vmtas.insert(vmta.to_owned(), table);
+        }
+    }
+    for (pool, parts) in by_name(root, Scope::VirtualMtaPool) {
+        let members: Vec<_> = parts.iter().flat_map(|p| virtual_mta::members(p)).collect();
+        let table = domain_table(parts.into_iter(), &patterns, diagnostics);
+        if !table.is_empty() {
+            levels.pools.insert(pool.to_owned(), table);
+            let member = |m: &Setting| Some((m.text(0)?.to_owned(), pool.to_owned()));
+            levels.pool_of.extend(members.into_iter().filter_map(member));
+        }
+    }
+    levels
+}
+
+/// All sections of a name, in file order.
+fn by_name(root: &Checked, scope: Scope) -> HashMap<&str, Vec<&Checked>> {
+    let mut names: HashMap<_, Vec<_>> = HashMap::new();
+    for section in sections(root, scope) {
+        names.entry(section.name.as_str()).or_default().push(section);
+    }
+    names
+}
+
+/// The domain of `<domain local>`.
+const LOCAL: &str = "local";
+
+/// What the argument of `<domain>` stands for.
+struct Patterns<'a> {
+    macros: &'a Macros,
+    local_names: &'a [String],
+}
+
+impl Patterns<'_> {
+    /// The patterns, and whether they were written out.
+    fn of(&self, argument: &Text) -> Result<(Vec<DomainPattern>, bool), Diagnostic> {
+        let mut patterns = self.macros.patterns(argument)?;
+        let is_local = patterns == [DomainPattern::Exact(LOCAL.to_owned())];
+        if is_local {
+            let ascii =
+                |name: &String| domain_to_ascii(name).unwrap_or_else(|| name.to_lowercase());
+            patterns.extend(self.local_names.iter().map(ascii).map(DomainPattern::Exact));
+        }
+        Ok((patterns, !is_local && !argument.as_str().contains('$')))
+    }
+}
+
+fn domain_table<'a>(
+    levels: impl Iterator<Item = &'a Checked>,
+    patterns: &Patterns<'_>,
+    diagnostics: &mut Diagnostics,
+) -> DomainTable {
+    let mut table = DomainTable::default();
+    for section in levels.flat_map(|level| sections(level, Scope::Domain)) {
+        if let Some((patterns, explicit)) = diagnostics.keep(patterns.of(&section.argument)) {
+            let settings = Settings::new(section.settings.iter().cloned());
+            table.add(patterns, explicit, settings);
+        }
+    }
+    table
+}
+
+/// A source whose name begins like an address is about a network.
+fn sources(global: &Settings, root: &Checked) -> SourceTable {
+    let always = global.all("always-allow-relaying").iter().cloned();
+    let mut table = SourceTable::new(Settings::new(always));
+    for section in sections(root, Scope::Source) {
+        let settings = section.settings.clone();
+        let name = section.name.as_str();
+        match parse_network(name) {
+            Ok(network) => table.add_network(network, settings),
+            Err(_) => table.named.entry(name.to_owned()).or_default().extend(settings),
+        }
+    }
+    table
+}
+
+fn relay(
+    global: &Settings,
+    local_names: &[String],
+    macros: &Macros,
+    diagnostics: &mut Diagnostics,
+) -> Addresses {
+    let (domains, addresses) = (global.all("relay-domain"), global.all("relay-address"));
+    let mut relay = address_set(domains, addresses, macros, diagnostics);
+    relay.domains.extend(local_names.iter().cloned().map(DomainPattern::Exact));
+    relay
+}
+
+/// Lines with domains, and lines with an address or an expression.
+fn address_set(
+    domains: &[Setting],
+    addresses: &[Setting],
+    macros: &Macros,
+    diagnostics: &mut Diagnostics,
+) -> Addresses {
+    let mut set = Addresses::default();
+    for setting in domains.iter().filter(|setting| setting.value(0).is_some()) {
+        let patterns = diagnostics.keep(macros.patterns(setting.at(0)));
+        set.domains.extend(patterns.unwrap_or_default());
+    }
+    for setting in addresses {
+        let Some(text) = setting.text(0) else { continue };
+        if !setting.at(0).as_str().starts_with('/') {
+            set.single.insert(unquoted(text).to_lowercase());
+            continue;
+        }
+        let wrong = |message| Diagnostic::error(setting.at(0), message);
+        set.patterns.extend(diagnostics.keep(value::compile(text).map_err(wrong)));
+    }
+    set
+}
+
+/// The list of the configuration takes the place of the built-in one.
+fn categories(root: &Checked) -> Arc<BounceCategories> {
+    let mut given = sections(root, Scope::BounceCategoryPatterns).peekable();
+    if given.peek().is_none() {
+        return BounceCategories::builtin();
+    }
+    Arc::new(BounceCategories::new(given.flat_map(|s| s.categories.iter().cloned()).collect()))
+}
+
+/// Lists of the same name are one list, as are other sections.
+fn reply_patterns(
+    root: &Checked,
+    diagnostics: &mut Diagnostics,
+) -> HashMap<String, Arc<ReplyPatterns>> {
+    let mut lists: HashMap<&str, Vec<ReplyRule>> = HashMap::new();
+    for section in sections(root, Scope::SmtpPatternList) {
+        let rules = lists.entry(section.name.as_str()).or_default();
+        for setting in section.settings.iter().filter(|setting| setting.row.name == "reply") {
+            let (Some(pattern), Some(actions)) = (setting.text(0), setting.text(1)) else {
+                continue;
+            };
+            let actions = parse_actions(actions)
+                .map_err(|wrong| Diagnostic::error(&setting.item(&wrong.word), wrong.message));
+            let rule = |actions| ReplyRule { pattern: pattern.to_owned(), actions };
+            rules.extend(diagnostics.keep(actions).map(rule));
+        }
+    }
+    let list = |(name, rules)| (str::to_owned(name), Arc::new(ReplyPatterns::new(name, rules)));
+    lists.into_iter().map(list).collect()
+}
+
+/// Headers that records must carry: those named as columns, those mapped to fields, and those that `*`
+/// stands for.
+fn headers(files: &[AcctFile]) -> HashMap<RecordType, Vec<String>> {
+    let mut headers: HashMap<RecordType, Vec<String>> = HashMap::new();
+    let mut add = |kind, name: &str| {
+        let list = headers.entry(kind).or_default();
+        if !list.iter().any(|known| known == name) {
+            list.push(name.to_owned());
+        }
+    };
+    for file in files {
+        for columns in &file.records {
+            if columns.kind == RecordType::FeedbackLoop {
+                record_fields::COMPLAINT_HEADERS.iter().for_each(|name| add(columns.kind, name));
+            }
+            for field in &columns.fields {
+                if let FieldItem::Named(name) = field
+                    && let Some(header) = name.strip_prefix("header_")
+                {
+                    add(columns.kind, header);
+                }
+            }
+        }
+        for map in &file.header_maps {
+            if file.records.iter().any(|columns| columns.kind == map.kind) {
+                add(map.kind, &map.header);
+            }
+        }
+    }
+    headers
+}
+
+/// Fields of complaint reports that records must carry.
+fn report_fields(files: &[AcctFile]) -> Vec<String> {
+    let columns = files.iter().flat_map(|file| &file.records).flat_map(|columns| &columns.fields);
+    let mut names: Vec<_> = columns
+        .filter_map(|field| match field {
+            FieldItem::Named(name) => name.strip_prefix("arf_").map(str::to_owned),
+            FieldItem::Default | FieldItem::Without(_) => None,
+        })
+        .collect();
+    names.sort_unstable();
+    names.dedup();
+    names
+}
+
+/// Every file that a directive names, in file order.
+fn file_positions(section: &Checked) -> Vec<FileReference> {
+    let mut files = Vec::new();
+    for setting in &section.settings {
+        for (index, arg) in setting.row.args.iter().enumerate() {
+            if arg.kind != Kind::Path {
+                continue;
+            }
+            if let Some(Value::Text(path)) = setting.value(index) {
+                let position = setting.at(index).position();
+                let directive = setting.row.name;
+                files.push(FileReference { path: PathBuf::from(path), position, directive });
+            }
+        }
+    }
+    files.extend(section.sections.iter().flat_map(file_positions));
+    files
+}
+
+/// Every cipher list that a directive gives, in file order.
+fn cipher_positions(section: &Checked) -> Vec<CipherReference> {
+    let gives_ciphers = |name: &str| name.ends_with("ciphers") || name.ends_with("ciphersuites");
+    let mut lists = Vec::new();
+    for setting in section.settings.iter().filter(|setting| gives_ciphers(setting.row.name)) {
+        let list = setting.text(0).unwrap_or_default().to_owned();
+        let (position, directive) = (setting.at(0).position(), setting.row.name);
+        lists.push(CipherReference { list, position, directive });
+    }
+    lists.extend(section.sections.iter().flat_map(cipher_positions));
+    lists
+}
+
+/// A view of one section alone.
+fn view(scope: Scope, settings: &Settings) -> View<'_> {
+    View::new(scope, vec![settings])
+}

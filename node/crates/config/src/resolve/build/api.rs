@@ -1,0 +1,70 @@
+//! `<transmissions-api>` and its listeners.
+
+use super::listener::{certificate, groups, suites};
+use super::{Checked, Diagnostic, Diagnostics, Scope, Settings, View, sections, view};
+use crate::model::api::{Api, ApiListener};
+use crate::settings::{ServerTls, TlsVersions};
+use crate::syntax::network::parse_listen;
+
+/// All that is said of the interface. A listener stands in its section, or at the top level.
+pub(super) fn api(root: &Checked, global: &Settings, diagnostics: &mut Diagnostics) -> Api {
+    let all = || sections(root, Scope::TransmissionsApi);
+    let settings = Settings::new(all().flat_map(|section| section.settings.iter().cloned()));
+    let own = view(Scope::TransmissionsApi, &settings);
+    let within = all().flat_map(|section| sections(section, Scope::TransmissionsApiListener));
+    let beside = sections(root, Scope::TransmissionsApiListener);
+    let mut listeners: Vec<ApiListener> = Vec::new();
+    for section in within.chain(beside) {
+        let Some(listener) = diagnostics.keep(listener(section, global)) else { continue };
+        let taken = |known: &ApiListener| known.address == listener.address;
+        if listener.address.port() != 0 && listeners.iter().any(taken) {
+            let message = format!("{} is given twice", listener.address);
+            diagnostics.error(&section.argument, message);
+        } else {
+            listeners.push(listener);
+        }
+    }
+    Api {
+        keys: own.texts("api-key"),
+        listeners,
+        log_requests: own.flag("log-requests"),
+        log_data: own.flag("log-data"),
+        log_tls: own.flag("log-tls"),
+    }
+}
+
+fn listener(section: &Checked, global: &Settings) -> Result<ApiListener, Diagnostic> {
+    let address = parse_listen(section.name.as_str())
+        .map_err(|message| Diagnostic::error(&section.argument, message))?;
+    let settings = Settings::new(section.settings.iter().cloned());
+    let own = view(Scope::TransmissionsApiListener, &settings);
+    let Some(tls) = tls(&own, global) else {
+        let message = "this listener is not opened: it speaks TLS only, and has no certificate";
+        let warning = Diagnostic::warning(&section.argument, message);
+        return Err(warning.with_help("add tls-certificate FILE"));
+    };
+    if !tls.versions.v1_2 && !tls.versions.v1_3 {
+        let message = "no version of TLS is left: TLS 1.2 and TLS 1.3 are both switched off";
+        return Err(Diagnostic::error(&section.argument, message));
+    }
+    Ok(ApiListener { address, tls })
+}
+
+/// Key exchange groups are those of SMTP; the rest is the listener's own.
+fn tls(own: &View<'_>, global: &Settings) -> Option<ServerTls> {
+    Some(ServerTls {
+        certificate: own.last("tls-certificate").and_then(certificate)?,
+        further_certificates: Vec::new(),
+        key_files: Vec::new(),
+        ca_file: own.path("tls-ca-file"),
+        crl_file: None,
+        require_client_certificate: false,
+        versions: TlsVersions {
+            v1_2: own.flag("tls-allow-tlsv1.2"),
+            v1_3: own.flag("tls-allow-tlsv1.3"),
+        },
+        ciphers: own.text("tls-ciphers").unwrap_or_default(),
+        ciphersuites: suites(own, "tls-tlsv1.3-ciphersuites"),
+        groups: groups(&view(Scope::Global, global), "smtp-server-tls-groups"),
+    })
+}

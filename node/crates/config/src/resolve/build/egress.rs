@@ -1,0 +1,156 @@
+//! The ways by which mail leaves: addresses of nodes, and those of proxies.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::virtual_mta::{addresses, source_hosts};
+use super::{Checked, Diagnostic, Diagnostics, Scope, Setting, Settings, merged, view};
+use crate::settings::{ByProxy, ProxyServer, ProxyVersion, SourceHost};
+use crate::syntax::network::{parse_proxy_client, parse_proxy_server};
+
+/// The addresses of each `<proxy>`, as sources of mail.
+pub(super) type Proxies = HashMap<String, Vec<SourceHost>>;
+
+/// What one level says of how mail leaves.
+#[derive(Default)]
+pub(super) struct Ways {
+    /// `smtp-source-host`.
+    nodes: Vec<SourceHost>,
+    /// `smtp-proxy-source-host`.
+    lines: Vec<SourceHost>,
+    /// `use-proxy`; none where it is not given, empty for `""`.
+    proxies: Option<Vec<SourceHost>>,
+    /// `proxy-protocol`.
+    version: Option<ProxyVersion>,
+}
+
+impl Ways {
+    pub(super) fn new(
+        scope: Scope,
+        settings: &Settings,
+        known: &Proxies,
+        diagnostics: &mut Diagnostics,
+    ) -> Self {
+        let lines = given(settings, "smtp-proxy-source-host");
+        let lines: Vec<_> = lines.filter_map(|line| one_line(line, diagnostics)).collect();
+        if !lines.is_empty() {
+            let others = ["smtp-source-host", "use-proxy"].map(|name| given(settings, name).last());
+            for other in others.into_iter().flatten() {
+                let name = other.row.name;
+                let message = format!("{name} has no effect beside smtp-proxy-source-host");
+                diagnostics.push(Diagnostic::warning(&other.keyword, message));
+            }
+        }
+        let names = || view(scope, settings).list("use-proxy");
+        let names = (!settings.all("use-proxy").is_empty()).then(names);
+        Self {
+            nodes: source_hosts(settings, "smtp-source-host", diagnostics),
+            lines,
+            proxies: names.map(|names| in_order(&names, known)),
+            version: settings.all("proxy-protocol").last().map(version),
+        }
+    }
+
+    /// The sources in force for a virtual MTA that says this, below what the top level says. Where
+    /// there is a proxy, no way leads past it.
+    pub(super) fn within(&self, top: &Self) -> Vec<SourceHost> {
+        let nodes = if self.nodes.is_empty() { &top.nodes } else { &self.nodes };
+        match (&self.proxies, &top.proxies) {
+            _ if !self.lines.is_empty() => self.in_version(&self.lines),
+            (Some(own), _) if !own.is_empty() => reached_from(own, nodes),
+            _ if self.nodes.is_empty() && !top.lines.is_empty() => self.in_version(&top.lines),
+            (None, Some(of_all)) if !of_all.is_empty() => reached_from(of_all, nodes),
+            _ => nodes.clone(),
+        }
+    }
+
+    fn in_version(&self, lines: &[SourceHost]) -> Vec<SourceHost> {
+        let version = self.version.unwrap_or_default();
+        changed(lines, |way| way.version = version)
+    }
+}
+
+/// The lines of a directive that say something: `""` does not.
+fn given<'a>(settings: &'a Settings, name: &str) -> impl Iterator<Item = &'a Setting> + use<'a> {
+    settings.all(name).iter().filter(|setting| setting.value(0).is_some())
+}
+
+fn changed(sources: &[SourceHost], change: impl Fn(&mut ByProxy)) -> Vec<SourceHost> {
+    let mut sources = sources.to_vec();
+    sources.iter_mut().filter_map(|source| source.way.as_mut()).for_each(change);
+    sources
+}
+
+/// The proxies are connected to from these addresses.
+fn reached_from(proxies: &[SourceHost], nodes: &[SourceHost]) -> Vec<SourceHost> {
+    let local: Arc<[IpAddr]> = nodes.iter().map(|node| node.address).collect();
+    changed(proxies, |way| way.local = Arc::clone(&local))
+}
+
+/// The addresses of these proxies. Names that nobody has are reported elsewhere.
+fn in_order(names: &[String], known: &Proxies) -> Vec<SourceHost> {
+    let of = |(place, name)| {
+        let sources: &[SourceHost] = known.get::<String>(name).map_or(&[], Vec::as_slice);
+        changed(sources, |way| way.place = place)
+    };
+    names.iter().enumerate().flat_map(of).collect()
+}
+
+/// The sections `<proxy NAME>`.
+pub(super) fn proxies(root: &Checked, diagnostics: &mut Diagnostics) -> Proxies {
+    let mut all = Proxies::new();
+    for (section, settings) in merged(root, Scope::Proxy) {
+        for needed in ["server", "client"] {
+            if given(&settings, needed).next().is_none() && !section.broken.contains(needed) {
+                let message = format!("this proxy has no {needed}");
+                diagnostics.error(&section.argument, message);
+            }
+        }
+        let Some(setting) = given(&settings, "server").last() else { continue };
+        let Some(server) = diagnostics.keep(server(setting, 0)) else { continue };
+        let version = settings.all("protocol-version").last().map(version).unwrap_or_default();
+        let way = |port| ByProxy {
+            server: server.clone(),
+            version,
+            port,
+            place: 0,
+            local: Arc::default(),
+        };
+        let clients = given(&settings, "client");
+        let clients = clients.filter_map(|client| diagnostics.keep(source(client, 0, way)));
+        all.insert(section.name.clone(), clients.collect());
+    }
+    all
+}
+
+/// `smtp-proxy-source-host LOCAL PROXY:PORT CLIENT[:PORT] HOST`.
+fn one_line(line: &Setting, diagnostics: &mut Diagnostics) -> Option<SourceHost> {
+    let local: Arc<[IpAddr]> = diagnostics.keep(addresses(line))?.into();
+    let server = diagnostics.keep(server(line, 1))?;
+    let version = ProxyVersion::default();
+    let way = |port| ByProxy { server, version, port, place: 0, local };
+    diagnostics.keep(source(line, 2, way))
+}
+
+fn server(setting: &Setting, index: usize) -> Result<ProxyServer, Diagnostic> {
+    let text = setting.text(index).unwrap_or_default();
+    parse_proxy_server(text).map_err(|message| Diagnostic::error(setting.at(index), message))
+}
+
+/// The address from which a proxy connects, and the name behind it.
+fn source(
+    setting: &Setting,
+    index: usize,
+    way: impl FnOnce(u16) -> ByProxy,
+) -> Result<SourceHost, Diagnostic> {
+    let text = setting.text(index).unwrap_or_default();
+    let client = parse_proxy_client(text);
+    let client = client.map_err(|message| Diagnostic::error(setting.at(index), message))?;
+    let host_name = setting.text(index + 1).map(str::to_owned);
+    Ok(SourceHost { address: client.ip(), host_name, way: Some(way(client.port())) })
+}
+
+fn version(setting: &Setting) -> ProxyVersion {
+    if setting.text(0) == Some("2") { ProxyVersion::Two } else { ProxyVersion::One }
+}

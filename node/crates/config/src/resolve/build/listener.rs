@@ -1,0 +1,281 @@
+//! `smtp-listener` in both forms, and the TLS of each.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use super::{Checked, Diagnostic, Diagnostics, Scope, Setting, Settings, View, sections};
+use crate::model::tls_groups::KeyGroup;
+use crate::settings::{CertificateFile, ServerTls, SmtpListener, TlsVersions, TrustedProxies};
+use crate::syntax::network::parse_listen;
+use crate::syntax::position::Text;
+use crate::syntax::value::{Value, parse_bool};
+
+/// Where one listened before there were listeners.
+const OLD_ADDRESS: &str = "smtp-ip";
+const OLD_PORT: &str = "smtp-port";
+
+/// A directive of a listener's section, and the one of the top level that it takes the place of.
+type Names = [&'static str; 2];
+const AUTHORITIES: Names = ["tls-ca-file", "smtp-server-tls-ca-file"];
+const REVOKED: Names = ["tls-crl-file", "smtp-server-tls-crl-file"];
+const REQUIRED: Names =
+    ["tls-require-client-certificate", "smtp-server-tls-require-client-certificate"];
+const VERSION_1_2: Names = ["tls-allow-tlsv1.2", "smtp-server-tls-allow-tlsv1.2"];
+const VERSION_1_3: Names = ["tls-allow-tlsv1.3", "smtp-server-tls-allow-tlsv1.3"];
+
+/// A listener as it is configured.
+struct Given {
+    listener: SmtpListener,
+    /// What its section sets.
+    own: Settings,
+    at: Text,
+}
+
+/// All listeners: those of one line first, then sections.
+pub(super) fn listeners(root: &Checked, diagnostics: &mut Diagnostics) -> Vec<SmtpListener> {
+    let global = Settings::new(root.settings.iter().cloned());
+    let mut kept: Vec<SmtpListener> = Vec::new();
+    for Given { listener, at, .. } in given(root, &global, diagnostics) {
+        let taken = |known: &&SmtpListener| known.address == listener.address;
+        match kept.iter().find(taken).filter(|_| listener.address.port() != 0) {
+            None => {
+                proxies(&listener, &at, diagnostics);
+                kept.push(listener);
+            }
+            Some(known) => {
+                let twice = Diagnostic::error(&at, format!("{} is given twice", listener.address));
+                // Many a file repeats a line.
+                let is_same = *known == listener;
+                diagnostics.push(if is_same { twice.into_warning() } else { twice });
+            }
+        }
+    }
+    if root.broken.contains("smtp-listener") || listeners_given(root) {
+        for old in [OLD_ADDRESS, OLD_PORT].into_iter().filter_map(|old| global.all(old).last()) {
+            let message = format!("{} has no effect beside smtp-listener", old.row.name);
+            diagnostics.warning(&old.keyword, message);
+        }
+    } else {
+        kept.push(with_section(unlisted(&global, diagnostics), &Settings::default(), &global));
+    }
+    kept
+}
+
+/// Where to listen without any listener. Nothing beyond this machine is opened unasked.
+fn unlisted(global: &Settings, diagnostics: &mut Diagnostics) -> SocketAddr {
+    let top = View::new(Scope::Global, vec![global]);
+    let port = u16::try_from(top.number(OLD_PORT)).unwrap_or_default();
+    if let Some(Value::Address(ip)) = top.value(OLD_ADDRESS) {
+        return SocketAddr::new(*ip, port);
+    }
+    let address = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port);
+    let message = format!("no smtp-listener: mail is accepted on {address} only");
+    let help = format!("smtp-listener 0/0:{port} listens everywhere");
+    diagnostics.push(Diagnostic::general(message).with_help(help));
+    address
+}
+
+fn given(root: &Checked, global: &Settings, diagnostics: &mut Diagnostics) -> Vec<Given> {
+    let mut listeners = Vec::new();
+    for setting in global.all("smtp-listener") {
+        if let Some(listener) = diagnostics.keep(one_line(setting, global)) {
+            let (own, at) = (Settings::default(), setting.at(0).clone());
+            listeners.push(Given { listener, own, at });
+        }
+    }
+    for section in sections(root, Scope::SmtpListener) {
+        match parse_listen(section.name.as_str()) {
+            Ok(address) => {
+                let own = Settings::new(section.settings.iter().cloned());
+                let listener = with_section(address, &own, global);
+                listeners.push(Given { listener, own, at: section.argument.clone() });
+            }
+            Err(message) => diagnostics.error(&section.argument, message),
+        }
+    }
+    listeners
+}
+
+/// What listeners lack for the TLS that is wanted of them, where it is wanted. To be asked of a whole
+/// configuration: what one node's own file lacks, the cluster's may have.
+pub(crate) fn tls_faults(root: &Checked) -> Vec<Diagnostic> {
+    let global = Settings::new(root.settings.iter().cloned());
+    // What is wrong with them otherwise has been said.
+    let given = given(root, &global, &mut Diagnostics::default());
+    let unable = given.iter().filter(|g| g.listener.immediate_tls && g.listener.tls.is_none());
+    let without = |given: &Given| {
+        let error = Diagnostic::error(&given.at, "TLS at once needs a certificate");
+        error.with_help("add smtp-server-tls-certificate FILE")
+    };
+    let mut faults: Vec<_> = unable.map(without).collect();
+    let mut all: Vec<_> = given.into_iter().map(|given| given.own).collect();
+    if all.is_empty() {
+        all.push(Settings::default());
+    }
+    // What the top level says it says of many listeners.
+    let mut told = BTreeSet::new();
+    let of_all = all.iter().flat_map(|own| faults_of(own, &global));
+    faults.extend(of_all.filter(|fault| told.insert(fault.position.clone())));
+    faults
+}
+
+fn faults_of(own: &Settings, global: &Settings) -> Vec<Diagnostic> {
+    let Some(tls) = server_tls(own, global) else { return Vec::new() };
+    let deciding = |[name, of_all]: Names| own.all(name).last().or(global.all(of_all).last());
+    let mut faults = Vec::new();
+    let demands = [(REQUIRED, tls.require_client_certificate), (REVOKED, tls.crl_file.is_some())];
+    let unmet = demands.into_iter().filter(|(_, is_made)| *is_made && tls.ca_file.is_none());
+    for setting in unmet.filter_map(|(names, _)| deciding(names)) {
+        let name = setting.row.name;
+        let message = format!("{name} needs authorities to verify client certificates by");
+        let add = AUTHORITIES[usize::from(name.starts_with("smtp-server-"))];
+        let fault = Diagnostic::error(&setting.keyword, message);
+        faults.push(fault.with_help(format!("add {add} FILE")));
+    }
+    if !tls.versions.v1_2 && !tls.versions.v1_3 {
+        let switches = [VERSION_1_2, VERSION_1_3].into_iter().filter_map(deciding);
+        if let Some(last) = switches.max_by_key(|setting| setting.keyword.position()) {
+            let message = "no version of TLS is left: TLS 1.2 and TLS 1.3 are both switched off";
+            faults.push(Diagnostic::error(&last.keyword, message));
+        }
+    }
+    faults
+}
+
+/// A listener for proxies needs some, and not everybody is one.
+fn proxies(listener: &SmtpListener, at: &Text, diagnostics: &mut Diagnostics) {
+    let Some(TrustedProxies(networks)) = &listener.proxies else { return };
+    if networks.is_empty() {
+        let error = Diagnostic::error(at, "proxy-protocol trusts nobody: no client could connect");
+        diagnostics.push(error.with_help("add proxy-trusted-source NETWORK"));
+    }
+    if networks.iter().any(|network| network.prefix_len() == 0) {
+        let message = "every client is trusted to name any address as its own";
+        let help = "name the networks of the proxies as proxy-trusted-source";
+        diagnostics.push(Diagnostic::warning(at, message).with_help(help));
+    }
+}
+
+fn listeners_given(root: &Checked) -> bool {
+    let one_line = root.settings.iter().any(|setting| setting.row.name == "smtp-listener");
+    one_line || sections(root, Scope::SmtpListener).next().is_some()
+}
+
+fn one_line(setting: &Setting, global: &Settings) -> Result<SmtpListener, Diagnostic> {
+    let Some(Value::Listen(address)) = setting.value(0) else {
+        return Err(Diagnostic::error(setting.at(0), "ADDRESS:PORT is expected"));
+    };
+    let mut listener = with_section(*address, &Settings::default(), global);
+    let options: &[(String, String)] = match setting.value(1) {
+        Some(Value::Options(options)) => options,
+        _ => &[],
+    };
+    for (name, value) in options {
+        match name.as_str() {
+            "source" => listener.source = Some(value.clone()),
+            "tls" => {
+                let wrong = |message| Diagnostic::error(setting.at(1), message);
+                listener.immediate_tls = parse_bool(value).map_err(wrong)?;
+            }
+            "proxy-protocol" => {
+                let wrong = |message| Diagnostic::error(setting.at(1), message);
+                let wanted = parse_bool(value).map_err(wrong)?;
+                listener.proxies = wanted.then(|| trusted(&Settings::default(), global));
+            }
+            other => {
+                return Err(Diagnostic::error(setting.at(1), format!("unknown option `{other}`")));
+            }
+        }
+    }
+    Ok(listener)
+}
+
+fn with_section(address: SocketAddr, own: &Settings, global: &Settings) -> SmtpListener {
+    let section = View::new(Scope::SmtpListener, vec![own]);
+    let all_wait = View::new(Scope::Global, vec![global]).flag("smtp-await-slot");
+    SmtpListener {
+        address,
+        source: section.text("source"),
+        awaits_slot: section.last("await-slot").map_or(all_wait, |_| section.flag("await-slot")),
+        immediate_tls: section.flag("immediate-tls"),
+        tls: server_tls(own, global),
+        proxies: section.flag("proxy-protocol").then(|| trusted(own, global)),
+    }
+}
+
+/// The proxies that a section trusts, else those of the top level.
+fn trusted(own: &Settings, global: &Settings) -> TrustedProxies {
+    let view = View::new(Scope::SmtpListener, vec![own, global]);
+    let network = |setting: &Setting| match setting.value(0) {
+        Some(Value::Network(network)) => Some(*network),
+        _ => None,
+    };
+    TrustedProxies(view.all("proxy-trusted-source").iter().filter_map(network).collect())
+}
+
+/// The TLS of listeners without a section of their own; none if there is no such listener, for then
+/// nobody looks at its files.
+pub(super) fn usual_tls(listeners: &[SmtpListener], global: &Settings) -> Option<ServerTls> {
+    let usual = server_tls(&Settings::default(), global)?;
+    listeners.iter().any(|listener| listener.tls.as_ref() == Some(&usual)).then_some(usual)
+}
+
+/// TLS of a listener: what its section sets, else what the top level sets, else defaults.
+fn server_tls(own: &Settings, global: &Settings) -> Option<ServerTls> {
+    let section = View::new(Scope::SmtpListener, vec![own]);
+    let top = View::new(Scope::Global, vec![global]);
+    let pick = |name: &'static str, global: &'static str| match section.last(name) {
+        Some(_) => (&section, name),
+        None => (&top, global),
+    };
+    let flag = |[name, global]: Names| {
+        let (view, name) = pick(name, global);
+        view.flag(name)
+    };
+    let files = |name, global| {
+        let (view, name) = pick(name, global);
+        view.all(name).iter().filter_map(certificate).collect::<Vec<_>>()
+    };
+    let path = |[name, global]: Names| {
+        let (view, name) = pick(name, global);
+        view.path(name)
+    };
+    let mut certificates = files("tls-certificate", "smtp-server-tls-certificate").into_iter();
+    let certificate = certificates.next()?;
+    let (view, name) = pick("tls-ciphers", "smtp-server-tls-ciphers");
+    let ciphers = view.text(name).unwrap_or_default();
+    let (view, name) = pick("tls-tlsv1.3-ciphersuites", "smtp-server-tls-v1.3-ciphersuites");
+    let ciphersuites = suites(view, name);
+    let (view, name) = pick("tls-groups", "smtp-server-tls-groups");
+    Some(ServerTls {
+        certificate,
+        further_certificates: certificates.collect(),
+        key_files: files("tls-key", "smtp-server-tls-key"),
+        ca_file: path(AUTHORITIES),
+        crl_file: path(REVOKED),
+        require_client_certificate: flag(REQUIRED),
+        versions: TlsVersions { v1_2: flag(VERSION_1_2), v1_3: flag(VERSION_1_3) },
+        ciphers,
+        ciphersuites,
+        groups: groups(view, name),
+    })
+}
+
+/// `FILE [PASSWORD]`; none for `""`.
+pub(super) fn certificate(setting: &Setting) -> Option<CertificateFile> {
+    let path = setting.text(0)?.into();
+    Some(CertificateFile { path, password: setting.text(1).map(str::to_owned) })
+}
+
+/// Key exchange groups, those of the default if none are configured.
+pub(super) fn groups(view: &View<'_>, name: &'static str) -> Vec<KeyGroup> {
+    match view.value(name) {
+        Some(Value::Groups(groups)) => groups.clone(),
+        _ => Vec::new(),
+    }
+}
+
+/// TLS 1.3 suites if they were configured; none means all.
+pub(super) fn suites(view: &View<'_>, name: &'static str) -> Option<String> {
+    view.last(name).and_then(|setting| setting.text(0)).map(str::to_owned)
+}

@@ -1,0 +1,212 @@
+//! `<bounce-processor>` and `<feedback-loop-processor>`, and `<address-list>`.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use convoy_base::id::DEFAULT_VMTA;
+use convoy_message::address::{needs_no_quotes, unquoted};
+use convoy_message::{RecordType, report};
+
+use super::{
+    Checked, Diagnostics, Scope, Setting, Settings, Text, View, address_set, domain_settings,
+    merged, view,
+};
+use crate::diagnostic::Diagnostic;
+use crate::model::address_list::Addresses;
+use crate::model::processors::{Processor, Processors, Reads, ReportPattern};
+use crate::resolve::rules::Levels;
+use crate::settings::{DeliveryType, DomainSettings};
+use crate::syntax::macros::Macros;
+use crate::syntax::network::DomainPattern;
+use crate::syntax::value;
+
+/// Octets of an address (RFC 5321 4.5.3.1.3), without the brackets and quotes that it may be sent with.
+const ADDRESS_BYTES: usize = 252;
+
+/// All processors, in file order.
+pub(super) fn processors(
+    root: &Checked,
+    macros: &Macros,
+    diagnostics: &mut Diagnostics,
+) -> Processors {
+    let sections = root.sections.iter().filter_map(|section| match section.scope {
+        Scope::BounceProcessor => Some((Reads::Bounces, section)),
+        Scope::FeedbackLoopProcessor => Some((Reads::Complaints, section)),
+        _ => None,
+    });
+    let all = sections.map(|(reads, one)| processor(reads, one, macros, diagnostics)).collect();
+    let astray =
+        |section: &&Checked| section.scope == Scope::AddressList && section.name.is_empty();
+    for list in root.sections.iter().filter(astray) {
+        let message = "nothing uses an <address-list> without a name that stands here";
+        let help = "put it into the processor whose mail it is about";
+        diagnostics.push(Diagnostic::warning(&list.argument, message).with_help(help));
+    }
+    Processors(all)
+}
+
+fn processor(
+    reads: Reads,
+    section: &Checked,
+    macros: &Macros,
+    diagnostics: &mut Diagnostics,
+) -> Processor {
+    let settings = Settings::new(section.settings.iter().cloned());
+    let own = view(section.scope, &settings);
+    let forward_unmatched_to = forwards(&settings, "forward-unmatched-to", diagnostics);
+    let is_told = own.last("deliver-unmatched-email").is_some();
+    let addresses = addresses(section, macros, diagnostics);
+    if addresses.is_empty() {
+        let message = format!("<{}> reads nothing: it has no addresses", section.scope.tag());
+        let help = "add an <address-list> with a domain or an address";
+        diagnostics.push(Diagnostic::warning(&section.argument, message).with_help(help));
+    }
+    let lists = section.sections.iter().filter(|inner| inner.scope == Scope::EmailPatterns);
+    let patterns = Settings::new(lists.flat_map(|list| list.settings.iter().cloned()));
+    Processor {
+        reads,
+        addresses,
+        deliver_matched: own.flag("deliver-matched-email"),
+        deliver_unmatched: match is_told {
+            true => own.flag("deliver-unmatched-email"),
+            false => forward_unmatched_to.is_empty(),
+        },
+        forward_unmatched_to,
+        forward_errors_to: forwards(&settings, "forward-errors-to", diagnostics),
+        log_match_info: view(Scope::EmailPatterns, &patterns).flag("log-match-info"),
+        patterns: patterns
+            .all("body-pattern-file")
+            .iter()
+            .filter_map(|setting| pattern(reads, setting, diagnostics))
+            .collect(),
+    }
+}
+
+/// The expression in a file, which is all that the file holds.
+fn pattern(
+    reads: Reads,
+    setting: &Setting,
+    diagnostics: &mut Diagnostics,
+) -> Option<ReportPattern> {
+    let file = setting.text(0)?.to_owned();
+    // A file that could not be read has been complained of.
+    let first = setting.lines.first()?;
+    let lines: Vec<&str> = setting.lines.iter().map(Text::as_str).collect();
+    let regex = value::compile(lines.join("\n").trim_end());
+    let regex = diagnostics.keep(regex.map_err(|message| Diagnostic::error(first, message)))?;
+    let names = report::names(reads.about());
+    if !regex.capture_names().flatten().any(|name| names.contains(&name)) {
+        let message = format!("{file} finds nothing that a row could show");
+        let help = format!("name a group (?<{}>...), or one of {}", names[0], names.join(", "));
+        diagnostics.push(Diagnostic::warning(setting.at(0), message).with_help(help));
+        return None;
+    }
+    Some(ReportPattern { file, regex })
+}
+
+/// All lists of a section are one.
+fn addresses(section: &Checked, macros: &Macros, diagnostics: &mut Diagnostics) -> Addresses {
+    let lists = section.sections.iter().filter(|inner| inner.scope == Scope::AddressList);
+    let lists = Settings::new(lists.flat_map(|list| list.settings.iter().cloned()));
+    address_list(&lists, macros, diagnostics)
+}
+
+/// The lists that have a name, for suppression. Those of the same name are one.
+pub(super) fn named_lists(
+    root: &Checked,
+    macros: &Macros,
+    diagnostics: &mut Diagnostics,
+) -> HashMap<String, Addresses> {
+    let lists = merged(root, Scope::AddressList).into_iter();
+    let named = lists.filter(|(section, _)| !section.name.is_empty());
+    named
+        .map(|(section, lines)| (section.name.clone(), address_list(&lines, macros, diagnostics)))
+        .collect()
+}
+
+fn address_list(lists: &Settings, macros: &Macros, diagnostics: &mut Diagnostics) -> Addresses {
+    let is_pattern = |setting: &&Setting| setting.at(0).as_str().starts_with('/');
+    let (patterns, names): (Vec<_>, Vec<_>) = lists.all("address").iter().partition(is_pattern);
+    let patterns: Vec<Setting> = patterns.into_iter().cloned().collect();
+    let mut set = address_set(lists.all("domain"), &patterns, macros, diagnostics);
+    for setting in names {
+        add_name(&mut set, setting.text(0).unwrap_or_default(), setting.at(0), diagnostics);
+    }
+    for line in lists.all("address-file").iter().flat_map(|setting| &setting.lines) {
+        let line = line.trim();
+        if !line.is_empty() && !line.as_str().starts_with('#') {
+            add_name(&mut set, line.as_str(), &line, diagnostics);
+        }
+    }
+    set
+}
+
+/// An address or a local part.
+fn add_name(set: &mut Addresses, text: &str, at: &Text, diagnostics: &mut Diagnostics) {
+    let name = unquoted(text);
+    let is_whole = name.contains('@');
+    let is_fit = if is_whole { is_complete(&name) } else { is_complete(&format!("{name}@x")) };
+    if !is_fit {
+        let message = format!("`{text}` is neither USER@DOMAIN nor USER");
+        return diagnostics.error(at, message);
+    }
+    let list = if is_whole { &mut set.single } else { &mut set.locals };
+    list.insert(name.to_lowercase());
+}
+
+fn forwards(settings: &Settings, name: &str, diagnostics: &mut Diagnostics) -> Vec<String> {
+    let mut forwards = Vec::new();
+    for setting in settings.all(name) {
+        let Some(text) = setting.text(0) else { continue };
+        if is_complete(text) {
+            forwards.push(text.to_owned());
+        } else {
+            let message = format!("`{text}` is no complete address: USER@DOMAIN is expected");
+            diagnostics.error(setting.at(0), message);
+        }
+    }
+    forwards
+}
+
+/// Local part and domain, in the form that needs neither quotes nor brackets.
+pub(crate) fn is_complete(address: &str) -> bool {
+    let label = |text: &str| !text.starts_with(['-', '{', '[']) && !text.ends_with(['-', '}']);
+    address.len() <= ADDRESS_BYTES
+        && !address.contains(char::is_whitespace)
+        && address
+            .rsplit_once('@')
+            .is_some_and(|(local, domain)| needs_no_quotes(local) && domain.split('.').all(label))
+}
+
+/// For which recipients strangers may leave mail here because it is read. An expression says nothing
+/// about domains, and `*` is everybody's: with them this would be an open relay.
+pub(super) fn open_to_all(processors: &Processors, relay: &mut Addresses) {
+    for list in processors.0.iter().map(|processor| &processor.addresses) {
+        let named = list.domains.iter().filter(|pattern| match pattern {
+            DomainPattern::Exact(_) | DomainPattern::Below(_) | DomainPattern::Within(_) => true,
+            DomainPattern::Any | DomainPattern::Literal(_) => false,
+        });
+        relay.domains.extend(named.cloned());
+        relay.single.extend(list.single.iter().cloned());
+    }
+}
+
+/// Settings of the queues that have names which say what becomes of their mail.
+pub(super) fn aside() -> Arc<DomainSettings> {
+    Arc::new(DomainSettings {
+        delivery_type: DeliveryType::Aside,
+        ..domain_settings(&View::new(Scope::Domain, Vec::new()))
+    })
+}
+
+/// Settings of the queues in which mail ends that was read: it has its rows already. Of what
+/// `<domain>` sections say of them, `log-messages` counts.
+pub(super) fn read_here(domains: &Levels, reads: Reads) -> Arc<DomainSettings> {
+    let configured = domains.view(reads.queue_domain(), DEFAULT_VMTA);
+    Arc::new(DomainSettings {
+        log_messages: configured.flag("log-messages"),
+        delivery_type: DeliveryType::Discard { as_bounce: false },
+        disable_acct_records: RecordType::ALL.to_vec(),
+        ..domain_settings(&View::new(Scope::Domain, Vec::new()))
+    })
+}

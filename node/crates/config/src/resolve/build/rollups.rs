@@ -1,0 +1,22 @@
+//! `<mx-rollup-list>`.
+
+use super::{Checked, Diagnostic, Diagnostics, Macros, Scope, Setting, sections};
+use crate::model::rollups::{ENDING, Line, Rollups, is_rollup};
+
+/// All lists as one.
+pub(super) fn rollups(root: &Checked, macros: &Macros, diagnostics: &mut Diagnostics) -> Rollups {
+    let settings = sections(root, Scope::MxRollupList).flat_map(|section| &section.settings);
+    let lines = settings.filter(|setting| setting.row.name == "mx");
+    Rollups::new(lines.filter_map(|setting| diagnostics.keep(line(setting, macros))))
+}
+
+fn line(setting: &Setting, macros: &Macros) -> Result<Line, Diagnostic> {
+    let name = setting.text(1).unwrap_or_default().to_owned();
+    if !is_rollup(&name) {
+        let message = format!("`{name}`: the name of a rollup ends in {ENDING}");
+        let help = format!("write {name}{ENDING}, also in its <domain> section");
+        return Err(Diagnostic::error(setting.at(1), message).with_help(help));
+    }
+    let patterns = macros.patterns(setting.at(0))?;
+    Ok(Line { patterns, name, by_ip: setting.text(2).is_some() })
+}

@@ -1,0 +1,192 @@
+//! Settings of the server as a whole.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+
+use super::{
+    Checked, Diagnostic, Diagnostics, Scope, Setting, Settings, View, is_complete, merged, view,
+    web,
+};
+use crate::settings::{FailureNotice, Pickup, Server, SourceHost, TlsReporting};
+use crate::syntax::network::domain_to_ascii;
+use crate::syntax::value::Value;
+
+const DNS_PORT: u16 = 53;
+const HEALTH_PORT: u16 = 8080;
+
+/// Reads the top level. `host_name` is the system's, for want of a configured one.
+pub(super) fn server(
+    global: &Settings,
+    root: &Checked,
+    host_name: String,
+    source_hosts: Vec<SourceHost>,
+    diagnostics: &mut Diagnostics,
+) -> Server {
+    let top = View::new(Scope::Global, vec![global]);
+    let mut local_names = top.texts("host-name");
+    if local_names.is_empty() {
+        local_names.push(host_name);
+    }
+    let spools = merged(root, Scope::Spool);
+    for (section, _) in spools.iter().skip(1) {
+        let message = "this spool is not used: there is one store, in the first directory named";
+        diagnostics.push(Diagnostic::warning(&section.argument, message));
+    }
+    if let (Some((section, _)), Some(line)) = (spools.first(), top.last("spool"))
+        && line.text(0) != Some(section.name.as_str())
+    {
+        let message = format!("this spool is not used: <spool {}> comes first", section.name);
+        let warning = Diagnostic::warning(line.at(0), message);
+        diagnostics.push(warning.with_help("name the directory there"));
+    }
+    let spool = match spools.first() {
+        Some((section, _)) => Some(section.name.as_str().into()),
+        None => top.path("spool"),
+    };
+    let min_free =
+        spools.first().and_then(|(_, own)| view(Scope::Spool, own).size_bytes("min-free-space"));
+    let tls_report = top.flag("tls-report").then(|| tls_reporting(&top, &local_names[0]));
+    let aliases = aliases(global, &local_names, diagnostics);
+    let own_suffix = || local_names[0].split_once('.').map(|(_, suffix)| suffix.to_owned());
+    Server {
+        domain_suffix: top.text("domain-suffix").or_else(own_suffix),
+        host_name: local_names[0].clone(),
+        local_names,
+        postmaster: top.texts("postmaster"),
+        aliases,
+        relay_debug: top.flag("relay-debug"),
+        invalid_vmta_fallback: top.text("invalid-virtual-mta-fallback"),
+        name_servers: endpoints(global, "name-server", DNS_PORT),
+        edns_udp_bytes: top
+            .limit("edns-udp-length")
+            .and_then(|bytes| bytes.clamp(512, 2048).try_into().ok()),
+        dnssec_trust_anchors: top.path("dnssec-trust-anchors"),
+        spool: spool.unwrap_or_else(|| "/var/spool/convoy".into()),
+        min_free_space_bytes: min_free.or_else(|| old_min_free(&top)).unwrap_or(0),
+        max_stored_recipients: max_recipients(&top, diagnostics),
+        mailmerge_expands_undefined: top.flag("mailmerge-expands-undefined-variables"),
+        pickup: pickup(&top),
+        log_file: top.path("log-file"),
+        log_rotate: top.number("log-rotate"),
+        log_auto_rotation: top.flag("log-auto-rotation"),
+        log_world_readable: top.flag("log-file-world-readable"),
+        total_max_smtp_in: top.number("total-max-smtp-in"),
+        total_max_smtp_out: top.number("total-max-smtp-out"),
+        total_max_file: top.limit("total-max-file"),
+        max_memory_percent: top.number("max-memory-usage-percent"),
+        source_hosts,
+        track_time_first_attempt: top.flag("track-time-first-attempt"),
+        dsn_from: top.text("custom-dsn-from-header"),
+        failure_notice: FailureNotice {
+            from: top.text("dsn-failed-from-template"),
+            subject: top.text("dsn-failed-subject-template"),
+            body_file: top.path("dsn-failed-body-template-from"),
+            body: None,
+        },
+        admin_socket: top.path("admin-socket").unwrap_or_else(|| "/run/convoy/mtad.sock".into()),
+        cluster_listener: socket(global, "cluster-listener"),
+        cluster_address: top.text("cluster-address"),
+        cluster_zone: top.text("cluster-zone"),
+        health_listener: endpoints(global, "health-listener", HEALTH_PORT).pop(),
+        partitions: top.limit("queue-partitions").unwrap_or(8),
+        max_bytes_in_flight: top.size_bytes("max-bytes-in-flight").unwrap_or(u64::MAX),
+        max_bytes_in_delivery: top.size_bytes("max-bytes-in-delivery").unwrap_or(u64::MAX),
+        tls_broken_host_memory: top.time("tls-broken-host-memory"),
+        https_ca_file: top.path("https-ca-file"),
+        mta_sts_port: top.limit("mta-sts-port").and_then(|n| n.try_into().ok()).unwrap_or(443),
+        tls_report,
+        web: web::web_monitor(&top, diagnostics),
+        dummy_smtp: None,
+    }
+}
+
+/// `alias`. A first address without a domain is meant at all names of this host.
+fn aliases(
+    global: &Settings,
+    local_names: &[String],
+    diagnostics: &mut Diagnostics,
+) -> HashMap<String, Vec<String>> {
+    let mut aliases: HashMap<_, Vec<String>> = HashMap::new();
+    for setting in global.all("alias") {
+        let (Some(from), Some(Value::List(to))) = (setting.text(0), setting.value(1)) else {
+            continue;
+        };
+        let from = match from.contains('@') {
+            true => vec![from.to_lowercase()],
+            false => {
+                local_names.iter().map(|host| format!("{from}@{host}").to_lowercase()).collect()
+            }
+        };
+        let places = std::iter::once(setting.at(0).clone()).chain(setting.at(1).split(','));
+        let wrong = std::iter::once(&from[0]).chain(to).zip(places).find(|it| !is_complete(it.0));
+        if let Some((text, place)) = wrong {
+            let message = format!("`{text}` is no complete address: USER@DOMAIN is expected");
+            diagnostics.error(&place, message);
+            continue;
+        }
+        for from in &from {
+            aliases.entry(looked_up(from)).or_default().extend(to.iter().cloned());
+        }
+    }
+    aliases
+}
+
+/// An address in lower case as recipients are looked for: its domain has the form of the DNS.
+fn looked_up(address: &str) -> String {
+    let (local, domain) = address.rsplit_once('@').unwrap_or((address, ""));
+    let domain = domain_to_ascii(domain).unwrap_or_else(|| domain.to_owned());
+    format!("{local}@{domain}")
+}
+
+/// `spool-max-recipients`: none for `auto` and 0.
+fn max_recipients(top: &View<'_>, diagnostics: &mut Diagnostics) -> Option<u64> {
+    let setting = top.last("spool-max-recipients")?;
+    let text = setting.text(0).filter(|text| !text.eq_ignore_ascii_case("auto"))?;
+    let Ok(most) = text.parse::<u64>() else {
+        diagnostics.error(setting.at(0), format!("`{text}` is neither a whole number nor auto"));
+        return None;
+    };
+    Some(most).filter(|most| *most > 0)
+}
+
+fn pickup(top: &View<'_>) -> Option<Pickup> {
+    let directories = top.last("pickup")?;
+    Some(Pickup {
+        directory: directories.text(0)?.into(),
+        bad_directory: directories.text(1)?.into(),
+        remove_dot: top.flag("pickup-remove-dot"),
+    })
+}
+
+fn tls_reporting(top: &View<'_>, host_name: &str) -> TlsReporting {
+    let sender = top.text("tls-report-sender");
+    let author = sender.clone().unwrap_or_else(|| format!("postmaster@{host_name}"));
+    TlsReporting {
+        organization: top.text("tls-report-organization").unwrap_or_else(|| host_name.to_owned()),
+        contact: top.text("tls-report-contact").unwrap_or_else(|| author.clone()),
+        author,
+        sender,
+    }
+}
+
+/// `spool-min-free-space` counts MB.
+fn old_min_free(top: &View<'_>) -> Option<u64> {
+    top.limit("spool-min-free-space").map(|mb| u64::from(mb) << 20)
+}
+
+fn socket(global: &Settings, name: &str) -> Option<SocketAddr> {
+    match global.all(name).last()?.value(0)? {
+        Value::Listen(address) => Some(*address),
+        _ => None,
+    }
+}
+
+/// All values of a directive that takes an address with or without a port.
+fn endpoints(global: &Settings, name: &str, usual_port: u16) -> Vec<SocketAddr> {
+    let address = |setting: &Setting| match setting.value(0)? {
+        Value::Address(ip) => Some(SocketAddr::new(*ip, usual_port)),
+        Value::Listen(address) => Some(*address),
+        _ => None,
+    };
+    global.all(name).iter().filter_map(address).collect()
+}

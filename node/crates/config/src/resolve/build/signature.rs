@@ -1,0 +1,51 @@
+//! `dkim-…` and `second-dkim-…`: a signature of outgoing mail.
+
+use convoy_mailauth::dkim::Canon;
+
+use super::View;
+use crate::settings::{Identity, Sign, SignatureSettings};
+use crate::syntax::network::parse_host;
+
+/// Reads the directives that begin with `prefix`.
+pub(super) fn signature(view: &View<'_>, prefix: &str) -> SignatureSettings {
+    let name = |rest| format!("{prefix}{rest}");
+    let canon = |rest| match view.text(&name(rest)).as_deref() {
+        Some("simple") => Canon::Simple,
+        Some(_) | None => Canon::Relaxed,
+    };
+    let identity = |rest| view.text(&name(rest)).and_then(|text| identity(&text).ok());
+    SignatureSettings {
+        sign: match view.text(&name("sign")).as_deref() {
+            Some("yes" | "true") => Sign::Always,
+            Some("if-x-dkim-options-present") => Sign::WhenAsked,
+            Some(_) | None => Sign::Never,
+        },
+        headers_canon: canon("headers-canon"),
+        body_canon: canon("body-canon"),
+        headers: view.list(&name("headers")),
+        closed_headers: view.list(&name("disallow-adding-headers")),
+        identity: identity("identity").unwrap_or(Identity::Author),
+        identity_fallback: identity("identity-fallback"),
+        add_body_limit: view.flag(&name("add-body-limit")),
+        add_timestamp: view.flag(&name("add-timestamp")),
+        expire_after: view.time_or_never(&name("expire-after")),
+        query_method: view.text(&name("query-method")),
+    }
+}
+
+/// `sender-or-from`, `strict-from`, `local@domain`, `@domain` or `domain`.
+///
+/// # Errors
+/// What is wrong, for the operator.
+pub(crate) fn identity(text: &str) -> Result<Identity, String> {
+    if text.eq_ignore_ascii_case("sender-or-from") {
+        return Ok(Identity::Author);
+    }
+    if text.eq_ignore_ascii_case("strict-from") {
+        return Ok(Identity::StrictFrom);
+    }
+    let (local, domain) = text.rsplit_once('@').unwrap_or(("", text));
+    let wrong = |_| format!("`{text}` is not an address, a domain or sender-or-from");
+    let domain = parse_host(domain).map_err(wrong)?;
+    Ok(Identity::Fixed { local: local.to_owned(), domain })
+}

@@ -1,0 +1,125 @@
+//! `<virtual-mta>` and `<virtual-mta-pool>`.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use convoy_base::id::DEFAULT_VMTA;
+
+use super::egress::{Proxies, Ways};
+use super::{Checked, Diagnostic, Diagnostics, Scope, Setting, Settings, merged, view};
+use crate::settings::{SourceHost, VirtualMta, VirtualMtaPool};
+use crate::syntax::value::Value;
+
+/// A network of source addresses may hold at most this many.
+const MAX_SOURCE_HOSTS: usize = 1_024;
+
+/// All virtual MTAs. One without addresses of its own has those of the top level.
+pub(super) fn virtual_mtas(
+    root: &Checked,
+    top: &Ways,
+    proxies: &Proxies,
+    diagnostics: &mut Diagnostics,
+) -> HashMap<String, VirtualMta> {
+    let mut vmtas = HashMap::new();
+    for (section, settings) in merged(root, Scope::VirtualMta) {
+        let name = section.name.as_str().to_owned();
+        let own = view(Scope::VirtualMta, &settings);
+        let vmta = VirtualMta {
+            name: name.clone(),
+            source_hosts: Ways::new(Scope::VirtualMta, &settings, proxies, diagnostics).within(top),
+            host_name: own.text("host-name"),
+            max_smtp_out: own.limit("max-smtp-out"),
+            max_smtp_msg_rate: own.rate("max-smtp-msg-rate"),
+            max_smtp_data_volume_rate: own.data_rate("max-smtp-data-volume-rate"),
+            rewrite_list: own.text("rewrite-list"),
+            cold: own.texts("cold-virtual-mta"),
+            included_headers: Arc::default(),
+        };
+        vmtas.insert(name, vmta);
+    }
+    vmtas.entry(DEFAULT_VMTA.to_owned()).or_insert_with(|| VirtualMta {
+        name: DEFAULT_VMTA.to_owned(),
+        source_hosts: Ways::default().within(top),
+        host_name: None,
+        max_smtp_out: None,
+        max_smtp_msg_rate: None,
+        max_smtp_data_volume_rate: None,
+        rewrite_list: None,
+        cold: Vec::new(),
+        included_headers: Arc::default(),
+    });
+    inherit(root, &mut vmtas);
+    vmtas
+}
+
+/// Gives members what their pool has where they have none of their own: limits, the rewrite-list,
+/// virtual MTAs to warm up.
+fn inherit(root: &Checked, vmtas: &mut HashMap<String, VirtualMta>) {
+    for (_, settings) in merged(root, Scope::VirtualMtaPool) {
+        let of_pool = view(Scope::VirtualMtaPool, &settings);
+        let (places, rate) = (of_pool.limit("max-smtp-out"), of_pool.rate("max-smtp-msg-rate"));
+        let volume = of_pool.data_rate("max-smtp-data-volume-rate");
+        let rewriting = of_pool.text("rewrite-list");
+        let cold = of_pool.texts("cold-virtual-mta");
+        for member in of_pool.texts("virtual-mta") {
+            if let Some(vmta) = vmtas.get_mut(&member) {
+                vmta.max_smtp_out = vmta.max_smtp_out.or(places);
+                vmta.max_smtp_msg_rate = vmta.max_smtp_msg_rate.or(rate);
+                vmta.max_smtp_data_volume_rate = vmta.max_smtp_data_volume_rate.or(volume);
+                vmta.rewrite_list = vmta.rewrite_list.take().or_else(|| rewriting.clone());
+                // A cold one may be a member of the pool that warms it up.
+                if vmta.cold.is_empty() && !cold.contains(&member) {
+                    vmta.cold.clone_from(&cold);
+                }
+            }
+        }
+    }
+}
+
+/// All pools with their members as written.
+pub(super) fn pools(root: &Checked) -> HashMap<String, VirtualMtaPool> {
+    let pools = merged(root, Scope::VirtualMtaPool).into_iter().map(|(section, settings)| {
+        let name = section.name.as_str().to_owned();
+        let members = view(Scope::VirtualMtaPool, &settings).texts("virtual-mta");
+        (name.clone(), VirtualMtaPool { name, members })
+    });
+    pools.collect()
+}
+
+/// The members that one section of a pool names.
+pub(super) fn members(section: &Checked) -> impl Iterator<Item = &Setting> {
+    section.settings.iter().filter(|setting| setting.row.name == "virtual-mta")
+}
+
+/// `smtp-source-host ADDRESS-OR-NETWORK [HOST-NAME]`, or another directive with these values: every
+/// address of a network is used.
+pub(super) fn source_hosts(
+    settings: &Settings,
+    name: &str,
+    diagnostics: &mut Diagnostics,
+) -> Vec<SourceHost> {
+    let mut hosts = Vec::new();
+    for setting in settings.all(name) {
+        let host_name = setting.text(1).map(str::to_owned);
+        let host = |address| SourceHost { address, host_name: host_name.clone(), way: None };
+        let addresses = diagnostics.keep(addresses(setting)).unwrap_or_default();
+        hosts.extend(addresses.into_iter().map(host));
+    }
+    hosts
+}
+
+/// The source addresses that the first value names.
+pub(super) fn addresses(setting: &Setting) -> Result<Vec<IpAddr>, Diagnostic> {
+    let addresses: Vec<_> = match setting.value(0) {
+        Some(Value::Network(net)) => net.hosts().take(MAX_SOURCE_HOSTS + 1).collect(),
+        Some(Value::Address(address)) => vec![*address],
+        _ => Vec::new(),
+    };
+    if addresses.len() > MAX_SOURCE_HOSTS {
+        let message = format!("a network of more than {MAX_SOURCE_HOSTS} source addresses");
+        let help = "name the addresses that machines have, or smaller networks around them";
+        return Err(Diagnostic::error(setting.at(0), message).with_help(help));
+    }
+    Ok(addresses)
+}

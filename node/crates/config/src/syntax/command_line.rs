@@ -1,0 +1,112 @@
+//! The command line of `type pipe`: a program and its arguments, in which `$` names are left to be
+//! replaced for each message.
+
+/// What stands behind a dollar sign in `command` and `file-destination` and is replaced by what it says
+/// of a message. Case does not matter.
+pub const MESSAGE_NAMES: [&str; 10] =
+    ["from", "to", "user", "domain", "envid", "bodytype", "ctime", "timet", "rfctime", "isodate"];
+
+/// What a backslash takes the meaning from.
+const ESCAPED: &str = " \t\"$\\";
+
+/// Splits a command line as no shell does: blanks separate words, double quotes keep them together,
+/// and that is all. A dollar sign that stands for itself comes out as `$$`.
+///
+/// # Errors
+///
+/// Says what is wrong.
+pub(crate) fn split(line: &str) -> Result<Vec<String>, &'static str> {
+    let mut words = Vec::new();
+    let mut word: Option<String> = None;
+    let mut quoted = false;
+    let mut chars = line.chars().peekable();
+    while let Some(c) = chars.next() {
+        if c.is_whitespace() && !quoted {
+            words.extend(word.take());
+            continue;
+        }
+        let word = word.get_or_insert_default();
+        match c {
+            '"' => quoted = !quoted,
+            '\\' => match chars.next_if(|next| ESCAPED.contains(*next)) {
+                Some('$') => word.push_str("$$"),
+                escaped => word.push(escaped.unwrap_or(c)),
+            },
+            c => word.push(c),
+        }
+    }
+    words.extend(word);
+    let depends = |program: &String| program.replace("$$", "").contains('$');
+    if quoted {
+        Err("a quote is not closed in this command")
+    } else if words.first().is_none_or(String::is_empty) {
+        Err("a program is expected")
+    } else if words.first().is_some_and(depends) {
+        Err("which program is started cannot depend on the message")
+    } else {
+        Ok(words)
+    }
+}
+
+/// The first word behind a dollar sign that is none of [`MESSAGE_NAMES`].
+pub(crate) fn unknown_name(line: &str) -> Option<&str> {
+    let is_known = |name: &str| MESSAGE_NAMES.iter().any(|known| known.eq_ignore_ascii_case(name));
+    let mut rest = line;
+    while let Some((before, after)) = rest.split_once('$') {
+        let length = after.bytes().take_while(u8::is_ascii_alphanumeric).count();
+        let (name, tail) = after.split_at(length);
+        let is_name = name.starts_with(|c: char| c.is_ascii_alphabetic());
+        if is_name && !before.ends_with('\\') && !is_known(name) {
+            return Some(name);
+        }
+        // Two are one that stands for itself.
+        rest = if name.is_empty() { tail.strip_prefix('$').unwrap_or(tail) } else { tail };
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_say_nothing_of_a_message_are_found() {
+        for (line, expected) in [
+            ("/bin/a $from --to=$To /x/$user.mbox", None),
+            ("/bin/a $rcpt $other", Some("rcpt")),
+            (r"/bin/a \$rcpt $$rcpt $ $5 $(x) $", None),
+            ("$$$rcpt", Some("rcpt")),
+        ] {
+            assert_eq!(unknown_name(line), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn words_are_split_at_blanks_outside_of_quotes() {
+        let cases: &[(&str, &[&str])] = &[
+            ("/bin/a", &["/bin/a"]),
+            ("/bin/a  $from\t$to ", &["/bin/a", "$from", "$to"]),
+            (r#"/bin/a --from="$from" "x y""#, &["/bin/a", "--from=$from", "x y"]),
+            (r#"/bin/a "" b"#, &["/bin/a", "", "b"]),
+            (r"/bin/a\ b \$5 \\ \n c:\x", &["/bin/a b", "$$5", r"\", r"\n", r"c:\x"]),
+            (r#"/bin/a "say \"hi\"" '$user x'"#, &["/bin/a", r#"say "hi""#, "'$user", "x'"]),
+            ("/bin/a; rm -rf $(x) | y > z", &["/bin/a;", "rm", "-rf", "$(x)", "|", "y", ">", "z"]),
+        ];
+        for (line, expected) in cases {
+            assert_eq!(&split(line).unwrap(), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn what_is_no_command_is_refused() {
+        for (line, part) in [
+            ("", "program is expected"),
+            ("\"\" a", "program is expected"),
+            ("/bin/a \"b", "not closed"),
+            ("/opt/$domain/run", "cannot depend"),
+        ] {
+            assert!(split(line).unwrap_err().contains(part), "{line}");
+        }
+        assert_eq!(split(r"/opt/\$x").unwrap(), ["/opt/$$x"]);
+    }
+}

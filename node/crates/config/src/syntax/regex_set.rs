@@ -1,0 +1,115 @@
+//! Regular expressions of which the first that matches counts.
+//!
+//! They are compiled once per configuration. All that need neither look around nor back are looked
+//! for together in one pass over a text, so that a long list costs little.
+
+use fancy_regex::Regex;
+use regex::{RegexSet, RegexSetBuilder};
+
+use super::{pcre, value};
+
+/// Patterns with numbers; the one with the lowest comes first.
+#[derive(Clone, Debug)]
+pub(crate) struct Patterns {
+    /// Patterns that are looked for together.
+    plain: RegexSet,
+    /// The number of each of them.
+    plain_numbers: Vec<usize>,
+    /// The other ones.
+    others: Vec<(usize, Regex)>,
+}
+
+impl Patterns {
+    /// Out of patterns that compile, in the order of their numbers.
+    pub(crate) fn new<'a>(patterns: impl IntoIterator<Item = (usize, &'a str)>) -> Self {
+        let is_plain = |(_, pattern): &(usize, &str)| set(&[*pattern]).is_some();
+        let (plain, others): (Vec<_>, Vec<_>) = patterns.into_iter().partition(is_plain);
+        let (plain_numbers, texts): (Vec<_>, Vec<_>) = plain.iter().copied().unzip();
+        let mut others = compiled(&others);
+        let Some(together) = set(&texts) else {
+            // Each one is small enough, and all together are not.
+            others.extend(compiled(&plain));
+            others.sort_by_key(|(number, _)| *number);
+            return Self { plain: RegexSet::empty(), plain_numbers: Vec::new(), others };
+        };
+        Self { plain: together, plain_numbers, others }
+    }
+
+    /// The number of the first one that matches.
+    pub(crate) fn first(&self, text: &str) -> Option<usize> {
+        let plain = self.plain.matches(text).iter().next().map(|n| self.plain_numbers[n]);
+        let before = |(number, _): &&(usize, Regex)| plain.is_none_or(|p| *number < p);
+        // A pattern that runs out of its backtracking limit does not match.
+        let matching = |(_, regex): &&(usize, Regex)| regex.is_match(text).unwrap_or(false);
+        let other = self.others.iter().take_while(before).find(matching).map(|(number, _)| *number);
+        other.or(plain)
+    }
+}
+
+/// None when a pattern needs more than a set can do.
+fn set(patterns: &[&str]) -> Option<RegexSet> {
+    let patterns = patterns.iter().map(|pattern| pcre::translated(pattern));
+    RegexSetBuilder::new(patterns).case_insensitive(true).build().ok()
+}
+
+fn compiled(patterns: &[(usize, &str)]) -> Vec<(usize, Regex)> {
+    let one = |(number, pattern): &(usize, &str)| Some((*number, value::compile(pattern).ok()?));
+    patterns.iter().filter_map(one).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn numbered(patterns: &[&str]) -> Patterns {
+        Patterns::new(patterns.iter().copied().enumerate())
+    }
+
+    #[test]
+    fn the_first_pattern_that_matches_counts_whatever_it_needs() {
+        let patterns = numbered(&[
+            "generating high volumes of.* complaints",
+            "^421(?! 4\\.3)",
+            "^421",
+            "too many connections",
+            "(?-i)TS03",
+            "^4\\d\\d .*(later).*\\1",
+            "rule \\x23CR",
+            "\\<.+\\>[^[]*\\[gone",
+        ]);
+        for (text, found) in [
+            ("421 4.7.0 too many connections", Some(1)),
+            ("421 4.3.2 too many connections", Some(2)),
+            ("452 Too Many Connections", Some(3)),
+            ("553 [TS03] deferred", Some(4)),
+            ("553 [ts03] deferred", None),
+            ("450 later, much later", Some(5)),
+            ("450 later", None),
+            ("550 rule #CR-IN", Some(6)),
+            ("550 <a@b.example> is [gone]", Some(7)),
+            ("550 a@b.example is [gone]", None),
+            ("421 generating high volumes of spam complaints", Some(0)),
+            ("250 ok", None),
+        ] {
+            assert_eq!(patterns.first(text), found, "{text}");
+        }
+        assert_eq!(numbered(&[""]).first("220 ready"), Some(0), "the empty pattern matches all");
+        assert_eq!(numbered(&[]).first("220 ready"), None);
+    }
+
+    #[test]
+    fn numbers_are_those_that_were_given() {
+        let patterns = Patterns::new([(3, "a(?!b)"), (5, "b"), (9, "a")]);
+        for (text, found) in [("ab", Some(5)), ("ac", Some(3)), ("c", None), ("acb", Some(3))] {
+            assert_eq!(patterns.first(text), found, "{text}");
+        }
+    }
+
+    #[test]
+    fn patterns_that_are_too_large_together_still_match() {
+        let large: Vec<String> = (0..60).map(|n| format!("{n}\\w{{400}}x")).collect();
+        let mut patterns: Vec<&str> = large.iter().map(String::as_str).collect();
+        patterns.extend(["^421", "^42"]);
+        assert_eq!(numbered(&patterns).first("421 no"), Some(60));
+    }
+}

@@ -1,0 +1,122 @@
+//! Where something is posted: `http[s]://HOST[:PORT][/PATH]`.
+
+use std::fmt;
+use std::str::FromStr;
+
+use super::host_port;
+
+/// The address of a web server's endpoint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WebUrl {
+    /// `https`.
+    pub encrypted: bool,
+    /// A name or an address; IPv6 without brackets.
+    pub host: String,
+    /// Its port, told or usual.
+    pub port: u16,
+    /// Path and query, beginning with a slash.
+    pub path: String,
+}
+
+impl WebUrl {
+    /// Host and port as they stand in a URL and in `Host:`; the usual port is left out.
+    #[must_use]
+    pub fn authority(&self) -> String {
+        let host = match self.host.contains(':') {
+            true => format!("[{}]", self.host),
+            false => self.host.clone(),
+        };
+        match (self.encrypted, self.port) {
+            (true, 443) | (false, 80) => host,
+            (_, port) => format!("{host}:{port}"),
+        }
+    }
+}
+
+/// Without the query, which may be a secret.
+impl fmt::Display for WebUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = if self.encrypted { "https" } else { "http" };
+        let path = self.path.split('?').next().unwrap_or_default();
+        write!(f, "{scheme}://{}{path}", self.authority())
+    }
+}
+
+impl FromStr for WebUrl {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let wrong = || format!("`{text}` is no URL like https://events.example.com/mail");
+        let (scheme, rest) = text.split_once("://").ok_or_else(wrong)?;
+        let encrypted = match scheme.to_ascii_lowercase().as_str() {
+            "https" => true,
+            "http" => false,
+            _ => return Err(wrong()),
+        };
+        if !rest.bytes().all(|byte| byte.is_ascii_graphic()) || rest.contains('#') {
+            return Err(wrong());
+        }
+        let end = rest.find(['/', '?']).unwrap_or(rest.len());
+        let (authority, path) = rest.split_at(end);
+        if authority.contains('@') {
+            return Err("a URL with a user is not taken: give `Authorization` as an extra header"
+                .to_owned());
+        }
+        // A colon within brackets is part of the address.
+        let has_port = authority.rsplit_once(':').is_some_and(|(_, port)| !port.contains(']'));
+        let usual = if encrypted { 443 } else { 80 };
+        let whole = if has_port { authority.to_owned() } else { format!("{authority}:{usual}") };
+        let (host, port) = host_port::split(&whole).map_err(|_| wrong())?;
+        let slash = if path.starts_with('/') { "" } else { "/" };
+        Ok(Self {
+            encrypted,
+            host: host.trim_matches(['[', ']']).to_owned(),
+            port,
+            path: format!("{slash}{path}"),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_are_taken_apart() {
+        for (text, expected) in [
+            ("https://a.example", Some((true, "a.example", 443, "/"))),
+            (
+                "HTTP://a.example:8181/api/v1?key=x",
+                Some((false, "a.example", 8181, "/api/v1?key=x")),
+            ),
+            ("http://127.0.0.1:1/x", Some((false, "127.0.0.1", 1, "/x"))),
+            ("https://[2001:db8::1]/x", Some((true, "2001:db8::1", 443, "/x"))),
+            ("https://[2001:db8::1]:99", Some((true, "2001:db8::1", 99, "/"))),
+            ("https://a.example?x", Some((true, "a.example", 443, "/?x"))),
+            ("a.example/x", None),
+            ("ftp://a.example/x", None),
+            ("https:///x", None),
+            ("https://a.example:0/", None),
+            ("https://a.example:port/", None),
+            ("https://a.example/#part", None),
+            ("https://user:secret@a.example/", None),
+            ("https://a b/", None),
+        ] {
+            let found = text.parse::<WebUrl>().ok();
+            let parts = found
+                .as_ref()
+                .map(|url| (url.encrypted, url.host.as_str(), url.port, url.path.as_str()));
+            assert_eq!(parts, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn what_is_shown_has_no_secrets_and_no_usual_port() {
+        for (text, shown) in [
+            ("https://a.example:443/x?token=secret", "https://a.example/x"),
+            ("http://[::2]:8080/", "http://[::2]:8080/"),
+        ] {
+            assert_eq!(text.parse::<WebUrl>().unwrap().to_string(), shown);
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! What `deploy/sample/providers` does to mail for large providers.
+
+use convoy_base::id::DEFAULT_VMTA;
+
+use super::{good, said};
+use crate::model::smtp_patterns::{Course, ModeAction, ReplyRule};
+
+const FILE: &str = include_str!("../../../../../deploy/sample/providers");
+
+#[test]
+fn the_file_is_accepted_without_a_word() {
+    let said = said(FILE);
+    assert!(said.is_empty(), "{said:?}");
+}
+
+#[test]
+fn mail_for_a_provider_has_a_queue_with_its_limits() {
+    let config = good(FILE);
+    // Exchangers of lowest preference; then the queue, its connections, and messages for each.
+    for (exchangers, queue, connections, messages, encrypted) in [
+        ("gmail-smtp-in.l.google.com", "google", 5, 50, true),
+        ("aspmx.l.google.com", "google", 5, 50, true),
+        ("hotmail-com.olc.protection.outlook.com", "outlook", 5, 50, true),
+        ("example-com.mail.protection.outlook.com", "microsoft365", 5, 50, true),
+        ("example-com.o-v1.mx.microsoft", "microsoft365", 5, 50, true),
+        ("mta5.am0.yahoodns.net mta6.am0.yahoodns.net", "yahoo", 10, 20, true),
+        ("mx-aol.mail.gm0.yahoodns.net", "yahoo", 10, 20, true),
+        ("mx01.mail.icloud.com mx02.mail.icloud.com", "icloud", 10, 5, true),
+        ("mx00.emig.gmx.net mx01.emig.gmx.net", "gmx", 4, 20, true),
+        ("mx-ha02.web.de", "gmx", 4, 20, true),
+        ("mx00.kundenserver.de mx01.kundenserver.de", "ionos", 4, 20, true),
+        ("mx00.t-online.de mx01.t-online.de", "t-online", 5, 50, true),
+        ("smtp-in.orange.fr", "orange", 3, 100, false),
+        ("smtpz4.laposte.net", "laposte", 2, 100, false),
+        ("mxs.mail.ru", "mail-ru", 5, 50, false),
+    ] {
+        let hosts: Vec<&str> = exchangers.split(' ').collect();
+        let rollup = config.rollups.of(&hosts).unwrap();
+        assert_eq!(rollup.name, format!("{queue}.rollup"), "{exchangers}");
+        let settings = config.queue(&rollup.name, DEFAULT_VMTA);
+        let limits = (settings.max_smtp_out, settings.max_msg_per_connection);
+        assert_eq!(limits, (Some(connections), Some(messages)), "{queue}");
+        assert_eq!(settings.require_starttls, encrypted, "{queue}");
+    }
+    assert!(config.rollups.of(&["mx.x.example"]).is_none());
+}
+
+#[test]
+fn every_queue_of_the_list_knows_the_replies() {
+    let config = good(FILE);
+    let lines = FILE.lines().filter_map(|line| line.trim().strip_prefix("mx "));
+    let queues: Vec<&str> = lines.filter_map(|line| line.split_whitespace().nth(1)).collect();
+    assert!(queues.len() > 30, "{queues:?}");
+    for queue in queues {
+        let settings = config.queue(queue, DEFAULT_VMTA);
+        assert!(config.patterns_of(&settings).is_some(), "{queue}");
+    }
+}
+
+/// The address rests and the message waits, the queue goes slowly, or nothing.
+fn effect(rule: Option<&ReplyRule>) -> &'static str {
+    let Some(actions) = rule.map(|rule| rule.actions) else { return "" };
+    match (actions.disable_source, actions.mode, actions.course) {
+        (Some(_), None, Some(Course::SkipMx)) => "blocked",
+        (None, Some(ModeAction::Backoff(_)), _) => "slower",
+        _ => panic!("{actions:?}"),
+    }
+}
+
+#[test]
+fn replies_about_the_address_are_told_from_those_about_a_message() {
+    let config = good(FILE);
+    let patterns = config.patterns_of(&config.queue("google.rollup", DEFAULT_VMTA)).unwrap();
+    for (reply, expected) in REPLIES {
+        assert_eq!(effect(patterns.find(reply)), *expected, "{reply}");
+    }
+}
+
+#[rustfmt::skip]
+const REPLIES: &[(&str, &str)] = &[
+    ("421 4.7.28 Gmail has detected an unusual rate of unsolicited mail originating from your IP address. To protect our users from spam, mail has been temporarily rate limited.", "slower"),
+    ("421 4.7.0 [192.0.2.1 15] Our system has detected that this message is suspicious due to the very low reputation of the sending IP address.", "slower"),
+    ("550 5.7.1 [192.0.2.1] Our system has detected an unusual rate of unsolicited mail originating from your IP address. To protect our users from spam, mail sent from your IP address has been blocked.", "blocked"),
+    ("550 5.7.1 [192.0.2.1 12] Our system has detected that this message is likely unsolicited mail.", ""),
+    ("450 4.2.1 The user you are trying to contact is receiving mail at a rate that prevents additional messages from being delivered.", ""),
+    ("451 4.7.650 The mail server [192.0.2.1] has been temporarily rate limited due to IP reputation. (S775)", "slower"),
+    ("451 4.7.500 Server busy. Please try again later from [192.0.2.1]. (S77719)", "slower"),
+    ("550 5.7.1 Unfortunately, messages from [192.0.2.1] weren't sent. Please contact your Internet service provider since part of their network is on our block list (S3140).", "blocked"),
+    ("550 5.7.606 Access denied, banned sending IP [192.0.2.1].", "blocked"),
+    ("550 5.4.1 Recipient address rejected: Access denied.", ""),
+    ("421 4.7.0 [TSS04] Messages from 192.0.2.1 temporarily deferred due to unexpected volume or user complaints - 4.16.55.1", "slower"),
+    ("553 5.7.2 [TSS11] All messages from 192.0.2.1 will be permanently deferred; Retrying will NOT succeed.", "blocked"),
+    ("553 5.7.1 [BL21] Connections will not be accepted from 192.0.2.1, because the ip is in Spamhaus's list", "blocked"),
+    ("421 4.7.1 Messages to a@icloud.com deferred due to excessive volume. Try again later", ""),
+    ("550 5.7.1 Your email was rejected due to having a domain present in the Spamhaus DBL", ""),
+    ("554 resimta-ch2-18v.sys.comcast.net 192.0.2.1 found on one or more DNSBLs, see http://postmaster.comcast.net/smtp-error-codes.php#BL000001", "blocked"),
+    ("554 gmx.net (mxgmx104) Nemesis ESMTP Service not available No SMTP service IP address is block listed.", "blocked"),
+    ("554 IP=192.0.2.1 - None/bad reputation. Ask your postmaster for help or to contact tobr@rx.t-online.de for reset. (NOWL)", "blocked"),
+    ("421 mwinf5c45 ME Trop de connexions, veuillez verifier votre configuration. Too many connections, slow down. OFR004_104 [104]", "slower"),
+    ("450 4.7.1 Client host rejected: Service refuse. Veuillez essayer plus tard. LPN027_503", "slower"),
+    ("550 5.5.0 Service refuse. Veuillez essayer plus tard. service refused, please try later. LPN007_510", ""),
+    ("421 Too many errors from your IP (192.0.2.1), please visit http://postmaster.free.fr/", "slower"),
+    ("550 Ip frequency limited. http://service.mail.qq.com/", "slower"),
+    ("550 5.1.1 <a@example.com>: Recipient address rejected: User unknown", ""),
+    ("452 4.2.2 The email account that you tried to reach is over quota.", ""),
+    ("250 2.0.0 OK", ""),
+];

@@ -1,0 +1,109 @@
+//! `<pattern-list>`: what is said of wrong lines, and what right ones choose.
+
+use super::*;
+use crate::model::pattern_list::Letter;
+
+const VMTAS: &str = "<virtual-mta news>\n</virtual-mta>\n<virtual-mta other>\n</virtual-mta>\n";
+
+/// What the list `l` of a configuration chooses for a message with this header `X-Kind`.
+fn chosen(config: &Config, kind: &str, sender: &str, recipient: &str) -> Option<String> {
+    let header = |name: &str| (name == "x-kind").then(|| format!(" {kind}"));
+    let recipients = [recipient.to_owned()];
+    let letter = Letter { sender, recipients: &recipients, header: &header };
+    config.pattern_lists.choose("l", &letter).map(str::to_owned)
+}
+
+#[test]
+fn names_and_results_are_checked() {
+    let in_list =
+        |line: &str| said(&format!("<pattern-list l>\n {line}\n</pattern-list>\n{VMTAS}"));
+    for (line, expected) in [
+        ("mail-from /x/ virtual-mta=news", &[][..]),
+        ("mail-from /x/ virtual-mta={default}", &[]),
+        (
+            "mail-from /news/ virtual-mta=nwes",
+            &["2:31 error virtual MTA or pool `nwes` does not exist"],
+        ),
+        ("* call-to: m", &["2:13 error pattern-list `m` does not exist"]),
+        ("rcpt-to /x/ call-to:l", &["2:22 error <pattern-list l> leads back to itself"]),
+        (
+            "rcpt-to /x/ virtual-mta=news, recipient-priority=90",
+            &[
+                "2:32 warning `recipient-priority` has no effect: mail of a queue goes out as it becomes \
+               due, and queue-priority says which queue comes first",
+            ],
+        ),
+        ("rcpt-to /x/ priority=101", &["2:23 error `101` is not a whole number from 0 to 100"]),
+        (
+            "rcpt-to /x/ vmta=news",
+            &["2:14 error `vmta=news` is not one of virtual-mta=NAME, call-to:PATTERN-LIST, \
+               recipient-priority=N"],
+        ),
+        ("rcpt-to /x/ virtual-mta=", &["2:14 error `virtual-mta=` needs a value"]),
+        (
+            "* virtual-mta=news,virtual-mta=other",
+            &["2:33 error a line chooses one virtual MTA, or one list"],
+        ),
+        (
+            "header X-Kind /^news/ virtual-mta=news",
+            &["2:16 warning a header begins with the blank behind its colon"],
+        ),
+        ("header X-Kind /^\\s*news/ virtual-mta=news", &[]),
+    ] {
+        assert_eq!(in_list(line), expected, "{line}");
+    }
+    let help = first_help(&format!("{VMTAS}<pattern-list l>\n* virtual-mta=nwes\n</pattern-list>"));
+    assert_eq!(help.as_deref(), Some("did you mean `news`?"));
+}
+
+#[test]
+fn lists_that_name_each_other_in_a_circle_are_refused() {
+    check_said(&[(
+        "<pattern-list a>\n mail-from /x/ call-to: b\n</pattern-list>\n\
+         <pattern-list b>\n mail-from /x/ call-to=a\n</pattern-list>\n",
+        &["5:24 error <pattern-list a> leads back to itself"],
+    )]);
+}
+
+#[test]
+fn a_list_may_stand_behind_a_pattern() {
+    let config = good(&format!(
+        "{VMTAS}<virtual-mta-pool staff>\n virtual-mta other\n</virtual-mta-pool>\n\
+         <pattern-list l>\n\
+         mail-from /newsletter/ <pattern-list>\n\
+           rcpt-to /^staff.*@example\\.com$/ virtual-mta=staff\n\
+           header X-Kind: /new/ <pattern-list>\n\
+             * virtual-mta=other\n\
+           </pattern-list>\n\
+           * virtual-mta=news\n\
+         </pattern-list>\n\
+         rcpt-to /admin/ call-to:admins\n\
+         </pattern-list>\n\
+         <pattern-list admins>\n mail-from /^$/ virtual-mta=other\n</pattern-list>\n\
+         <pattern-list l>\n mail-from /last/ virtual-mta=news\n</pattern-list>\n\
+         <source 0/0>\n pattern-list l\n</source>\n"
+    ));
+    for (kind, sender, recipient, expected) in [
+        ("old", "newsletter@a.example", "staff-1@example.com", Some("staff")),
+        ("old", "newsletter@a.example", "admin@example.com", Some("news")),
+        ("new", "newsletter@a.example", "admin@example.com", Some("other")),
+        ("new", "", "admin@example.com", Some("other")),
+        ("new", "last@a.example", "admin@example.com", None),
+        ("new", "last@a.example", "x@example.com", Some("news")),
+        ("new", "x@a.example", "x@example.com", None),
+    ] {
+        let found = chosen(&config, kind, sender, recipient);
+        assert_eq!(found.as_deref(), expected, "{kind} {sender} {recipient}");
+    }
+}
+
+#[test]
+fn lists_stand_in_each_other_only_so_deep() {
+    let nested = |depth: usize| {
+        let open = "* <pattern-list>\n".repeat(depth);
+        let close = "</pattern-list>\n".repeat(depth);
+        said(&format!("<pattern-list l>\n{open}{close}</pattern-list>\n"))
+    };
+    assert_eq!(nested(16), Vec::<String>::new());
+    assert_eq!(nested(30), ["18:4 error lists stand in each other more than 16 deep"]);
+}

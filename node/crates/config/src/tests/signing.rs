@@ -1,0 +1,140 @@
+//! `domain-key` and the directives of signatures.
+
+use std::time::Duration;
+
+use convoy_mailauth::dkim::Canon;
+
+use super::*;
+use crate::settings::{Identity, Sign};
+
+/// Selectors and signing domains of the keys for a domain, best first.
+fn fitting(config: &Config, vmta: &str, domain: &str) -> Vec<String> {
+    let fits = config.domain_keys.fitting(vmta, domain);
+    fits.iter().map(|fit| format!("{}@{}", fit.key.selector, fit.domain)).collect()
+}
+
+#[test]
+fn the_first_key_in_the_file_counts_also_where_it_is_of_a_domain_above() {
+    let config = good(
+        "domain-macro brands a.example, b.example\n\
+         domain-key g1,shop.example,/k/g1\n\
+         domain-key any , * ,  /k/any\n\
+         domain-key g2,news.shop.example,/k/g2\n\
+         domain-key m1,$brands,/k/m1\n\
+         <virtual-mta v1>\n domain-key v1,shop.example,/k/v1\n</virtual-mta>\n\
+         <virtual-mta v2>\n smtp-source-host 10.0.0.1 x.example\n</virtual-mta>\n\
+         <virtual-mta-pool p>\n virtual-mta v1\n virtual-mta v2\n \
+         domain-key p1,*.shop.example,/k/p1\n</virtual-mta-pool>\n\
+         <domain-key-list c7>\n domain-key c1,shop.example,/k/c1\n</domain-key-list>\n",
+    );
+    for (vmta, domain, expected) in [
+        ("none", "shop.example", &["g1@shop.example", "any@shop.example"][..]),
+        ("v1", "shop.example", &["v1@shop.example", "g1@shop.example", "any@shop.example"]),
+        ("v2", "a.example", &["any@a.example", "m1@a.example"]),
+        (
+            "v1",
+            "news.shop.example",
+            &[
+                "v1@shop.example",
+                "p1@news.shop.example",
+                "g1@shop.example",
+                "any@news.shop.example",
+                "g2@news.shop.example",
+            ],
+        ),
+    ] {
+        assert_eq!(fitting(&config, vmta, domain), expected, "{vmta} {domain}");
+    }
+    let listed = config.domain_keys.fitting_in("c7", "shop.example");
+    assert_eq!(listed.iter().map(|fit| fit.key.selector.as_str()).collect::<Vec<_>>(), ["c1"]);
+    assert!(config.domain_keys.fitting_in("c8", "shop.example").is_empty());
+}
+
+#[test]
+fn both_signatures_have_their_own_settings() {
+    let config = good(
+        "domain-key s,*,/k\n<domain *>\n dkim-sign yes\n dkim-headers X-A, X-B\n \
+         dkim-expire-after 7d\n second-dkim-sign if-x-dkim-options-present\n \
+         second-dkim-identity News@Esp.example\n second-dkim-identity-fallback @esp.example\n \
+         second-dkim-body-canon simple\n</domain>\n",
+    );
+    let [first, second] = config.queue("x.example", "v1").signatures.clone();
+    assert_eq!((first.sign, second.sign), (Sign::Always, Sign::WhenAsked));
+    assert_eq!((first.body_canon, second.body_canon), (Canon::Relaxed, Canon::Simple));
+    assert_eq!(first.headers, ["X-A", "X-B"]);
+    assert_eq!(first.expire_after, Some(Duration::from_secs(7 * 86_400)));
+    assert_eq!(second.expire_after, None);
+    assert_eq!(first.identity, Identity::Author);
+    let esp =
+        |local: &str| Identity::Fixed { local: local.to_owned(), domain: "esp.example".to_owned() };
+    assert_eq!((second.identity, second.identity_fallback), (esp("News"), Some(esp(""))));
+}
+
+#[test]
+fn what_cannot_sign_is_said() {
+    check_said(&[
+        (
+            "<domain *>\n dkim-query-method dns/txt:x\n second-dkim-query-method dns\n</domain>",
+            &["3:27 warning receivers find no key by `dns` (RFC 6376)"],
+        ),
+        ("domain-key a,b.example", &["1:12 error SELECTOR,DOMAIN,FILE is expected"]),
+        ("domain-key a b,b.example,/k", &["1:12 error `a b` cannot be a selector"]),
+        (
+            "domain-key a,b.example,{vault}:/x:y",
+            &["1:24 warning keys in a vault are not available: nothing is signed with this one"],
+        ),
+        (
+            "<domain *>\n dkim-sign yes\n</domain>",
+            &["2:2 warning dkim-sign has no effect without a key"],
+        ),
+        (
+            "<domain *>\n dkim-identity a b@c\n</domain>",
+            &[
+                "2:16 warning nothing is signed for `a`: no domain-key fits it",
+                "2:18 error unexpected `b@c`",
+            ],
+        ),
+        (
+            "<domain *>\n dkim-identity a@b..c\n dkim-headers From, a:b\n</domain>",
+            &[
+                "2:16 error `a@b..c` is not an address, a domain or sender-or-from",
+                "3:21 error `a:b` cannot be the name of a header",
+            ],
+        ),
+        (
+            "<domain *>\n dkim-headers X-A, /^x-/\n</domain>",
+            &["2:20 warning `/^x-/` is no expression here, and fits no header"],
+        ),
+    ]);
+}
+
+#[test]
+fn who_signs_has_a_key() {
+    let key = "domain-key s,esp.example,/k\n<virtual-mta v>\n domain-key s,*.shop.example,/k\n\
+               </virtual-mta>\n<domain-key-list l>\n domain-key s,listed.example,/k\n\
+               </domain-key-list>\n";
+    let signed = |lines: &str| format!("{key}<domain *>\n{lines}\n</domain>");
+    let unsigned =
+        |domain: &str| format!("warning nothing is signed for `{domain}`: no domain-key fits it");
+    check_said(&[
+        (
+            "<domain *>\ndkim-identity esp.example\n</domain>",
+            &[&format!("2:15 {}", unsigned("esp.example"))],
+        ),
+        // Keys of domains above sign, too.
+        (&signed("dkim-identity @news.Esp.example\nsecond-dkim-identity a@b.shop.example"), &[]),
+        (&signed("dkim-identity listed.example\nsecond-dkim-identity sender-or-from"), &[]),
+        (
+            &signed("dkim-identity @shop.example\nsecond-dkim-identity-fallback esp.test"),
+            &[
+                &format!("9:15 {}", unsigned("shop.example")),
+                &format!("10:31 {}", unsigned("esp.test")),
+            ],
+        ),
+        (
+            "<source 0/0>\nprocess-x-dkim-key yes\n</source>\n<domain *>\n\
+             dkim-identity esp.example\n</domain>",
+            &[],
+        ),
+    ]);
+}

@@ -1,0 +1,484 @@
+//! Checks of the configuration as a whole: names that must exist, settings that need each other.
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use convoy_base::id::Role;
+use convoy_mailauth::dkim::is_field_name;
+use convoy_message::RecordType;
+
+use super::references::{Target, names, target};
+use crate::combine;
+use crate::diagnostic::{Diagnostic, Diagnostics, did_you_mean};
+use crate::model::pseudo_queues::sends_nothing;
+use crate::model::smtp_hosts::parse_smtp_hosts;
+use crate::model::warm_up::parse_schedule;
+use crate::resolve::build::{Order, identity, is_complete, orders, tls_faults};
+use crate::schema::checker::{Checked, Setting};
+use crate::schema::directive::Scope;
+use crate::settings::{BY_SOURCE_IP, Config, DeliveryType, VirtualMta};
+use crate::syntax::command_line;
+use crate::syntax::position::Text;
+use crate::syntax::url::WebUrl;
+use crate::syntax::value::Value;
+
+/// Longest `connection-idle-timeout`.
+const MAX_IDLE: Duration = Duration::from_secs(600);
+/// An address of no network that a configuration would name on purpose (RFC 5737).
+const STRANGER: std::net::IpAddr = std::net::IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
+
+/// Where PowerMTA sends the mail of its queue `{sparkpost}`.
+const SPARKPOST: &str = "those of SparkPost are smtp.sparkpostmail.com:587";
+/// Types of accounting records that a queue can do without.
+const OF_QUEUES: [RecordType; 4] =
+    [RecordType::Delivery, RecordType::Bounce, RecordType::Transient, RecordType::TransientQueue];
+/// How the public keys of signatures are found.
+const DNS_TXT: &str = "dns/txt";
+/// How many messages virtual MTAs that are warmed up get, and which those are.
+const MOST_COLD: &str = "max-cold-virtual-mta-msg";
+const COLD: &str = "cold-virtual-mta";
+
+/// Switches that a listener without TLS cannot honour.
+const NEED_CERTIFICATE: [(Scope, &str); 3] = [
+    (Scope::Source, "allow-starttls"),
+    (Scope::Global, "smtp-server-tls-require-client-certificate"),
+    (Scope::SmtpListener, "tls-require-client-certificate"),
+];
+
+/// Reports what no single section can know.
+pub(crate) fn check(root: &Checked, config: &Config, diagnostics: &mut Diagnostics) {
+    let mut check = Check { root, config, diagnostics };
+    check.references();
+    check.order_of_pattern_lists();
+    check.results_of_pattern_lists();
+    check.pools();
+    check.each_setting(root);
+    check.cold_virtual_mtas();
+    check.tls();
+    check.server();
+    check.source_groups();
+    check.web();
+    check.api();
+}
+
+struct Check<'a> {
+    root: &'a Checked,
+    config: &'a Config,
+    diagnostics: &'a mut Diagnostics,
+}
+
+impl<'a> Check<'a> {
+    fn names(&self, target: Target) -> HashSet<&'a str> {
+        let of = |scope| {
+            let sections = self.root.sections.iter().filter(move |s| s.scope == scope);
+            sections.map(|s| s.name.as_str())
+        };
+        // The default one, and those that others have made.
+        let made = self.config.vmtas.keys().map(String::as_str);
+        match target {
+            Target::Vmta => of(Scope::VirtualMta).chain(made).collect(),
+            Target::VmtaOrPool => {
+                let pools = of(Scope::VirtualMtaPool);
+                of(Scope::VirtualMta).chain(pools).chain(made).collect()
+            }
+            Target::Section(scope) => of(scope).collect(),
+        }
+    }
+
+    fn references(&mut self) {
+        let mut known = HashMap::new();
+        let mut left = vec![self.root];
+        while let Some(section) = left.pop() {
+            left.extend(&section.sections);
+            for setting in &section.settings {
+                let Some(target) = target(section.scope, setting.row.name) else { continue };
+                let known = known.entry(target).or_insert_with(|| self.names(target));
+                // The word is this directive's alone.
+                let takes_address = setting.row.name == "default-virtual-mta";
+                let is_name =
+                    |name: &&str| !takes_address || !name.eq_ignore_ascii_case(BY_SOURCE_IP);
+                for name in names(setting).into_iter().filter(is_name) {
+                    if !known.contains(name) {
+                        let error = unknown(&setting.item(name), name, target, known.clone());
+                        self.diagnostics.push(error);
+                    }
+                }
+            }
+        }
+    }
+
+    /// A pattern list must stand above the source that uses it.
+    fn order_of_pattern_lists(&mut self) {
+        let all = self.names(Target::Section(Scope::PatternList));
+        let mut above = HashSet::new();
+        let mut errors = Vec::new();
+        for section in &self.root.sections {
+            if section.scope == Scope::PatternList {
+                above.insert(section.name.as_str());
+            }
+            if section.scope != Scope::Source {
+                continue;
+            }
+            for setting in section.settings.iter().filter(|s| s.row.name == "pattern-list") {
+                let Some(name) = setting.text(0).filter(|n| !above.contains(n)) else { continue };
+                // That it does not exist is said elsewhere.
+                if all.contains(name) {
+                    let message = format!("<pattern-list {name}> stands below this source");
+                    let error = Diagnostic::error(setting.at(0), message);
+                    errors.push(error.with_help("move it above the source"));
+                }
+            }
+        }
+        errors.into_iter().for_each(|error| self.diagnostics.push(error));
+    }
+
+    /// What the lines of pattern lists choose has to be there.
+    fn results_of_pattern_lists(&mut self) {
+        let lists = Target::Section(Scope::PatternList);
+        let (vmtas, known_lists) = (self.names(Target::VmtaOrPool), self.names(lists));
+        let mut errors = Vec::new();
+        let mut left: Vec<&Checked> =
+            self.root.sections.iter().filter(|s| s.scope == Scope::PatternList).collect();
+        while let Some(list) = left.pop() {
+            left.extend(&list.sections);
+            // What cannot be read has been said.
+            for order in list.settings.iter().filter_map(|line| orders(line).ok()).flatten() {
+                let (name, target, known) = match &order {
+                    Order::Vmta(name) => (name, Target::VmtaOrPool, &vmtas),
+                    Order::List(name) => (name, lists, &known_lists),
+                    Order::Below(_) | Order::Priority(_) => continue,
+                };
+                let is_known = |known: &&str| known.eq_ignore_ascii_case(name.as_str());
+                if !known.iter().any(is_known) {
+                    errors.push(unknown(name, name.as_str(), target, known.clone()));
+                }
+            }
+        }
+        errors.into_iter().for_each(|error| self.diagnostics.push(error));
+    }
+
+    /// Pools and virtual MTAs share their names; settings come from one pool only.
+    fn pools(&mut self) {
+        let vmtas = self.names(Target::Vmta);
+        let mut member_of: HashMap<&str, &str> = HashMap::new();
+        let mut errors = Vec::new();
+        let pools = self.root.sections.iter().filter(|s| s.scope == Scope::VirtualMtaPool);
+        for pool in pools {
+            if vmtas.contains(pool.name.as_str()) {
+                let message = format!("`{}` is the name of a virtual MTA, too", pool.name);
+                errors.push(Diagnostic::error(&pool.argument, message));
+            }
+            if self.config.pools.get(&pool.name).is_some_and(|p| p.members.is_empty()) {
+                errors.push(Diagnostic::error(&pool.argument, "this pool has no members"));
+            }
+            if !pool.sections.iter().any(|s| s.scope == Scope::Domain) {
+                continue;
+            }
+            for member in pool.settings.iter().filter(|s| s.row.name == "virtual-mta") {
+                let Some(name) = member.text(0) else { continue };
+                let first = *member_of.entry(name).or_insert(&pool.name);
+                if first != pool.name {
+                    let message = format!("`{name}` has settings from pool `{first}` already");
+                    let help = "only one pool of a virtual MTA may hold <domain> sections";
+                    errors.push(Diagnostic::error(member.at(0), message).with_help(help));
+                }
+            }
+        }
+        errors.into_iter().for_each(|error| self.diagnostics.push(error));
+    }
+
+    fn each_setting(&mut self, section: &Checked) {
+        if section.scope == Scope::Domain {
+            section.settings.iter().for_each(|setting| self.domain_setting(setting));
+            self.starttls(section);
+        }
+        if section.scope == Scope::Source {
+            section.settings.iter().filter(|s| s.row.name == "bcc").for_each(|s| self.copy_to(s));
+        }
+        for inner in &section.sections {
+            self.each_setting(inner);
+        }
+    }
+
+    fn domain_setting(&mut self, setting: &Setting) {
+        match (setting.row.name, setting.value(0)) {
+            ("smtp-hosts", Some(Value::Text(hosts))) => {
+                if let Err(message) = parse_smtp_hosts(hosts) {
+                    self.diagnostics.error(setting.at(0), message);
+                }
+            }
+            ("connection-idle-timeout", Some(Value::Time(time))) if *time > MAX_IDLE => {
+                self.diagnostics.error(setting.at(0), "connection-idle-timeout is at most 10m");
+            }
+            ("bcc-upon-delivery", _) => self.copy_to(setting),
+            ("queue-to", Some(Value::Text(name))) if sends_nothing(&name.to_lowercase()) => {
+                self.diagnostics.error(setting.at(0), format!("nothing is sent from `{name}`"));
+            }
+            ("queue-to", Some(Value::Text(name)))
+                if !self.leads_somewhere(&name.to_lowercase()) =>
+            {
+                let message = format!("`{name}` is no domain: all mail that goes there bounces");
+                let error = Diagnostic::error(setting.at(0), message);
+                let help = format!("<domain {name}> needs smtp-hosts; {SPARKPOST}");
+                self.diagnostics.push(error.with_help(help));
+            }
+            (MOST_COLD, Some(Value::Text(schedule))) => {
+                if let Err(message) = parse_schedule(schedule) {
+                    self.diagnostics.error(setting.at(0), message);
+                }
+            }
+            ("disable-acct-records", Some(Value::Records(kinds))) => {
+                if let Some(kind) = kinds.iter().find(|kind| !OF_QUEUES.contains(kind)) {
+                    let kind = kind.short();
+                    let message = format!("records of type {kind} belong to no queue: they stay");
+                    self.diagnostics.warning(setting.at(0), message);
+                }
+            }
+            ("type", Some(Value::Text(kind))) => self.delivery_type(setting, kind),
+            ("command", Some(Value::Text(line))) => {
+                if let Err(message) = command_line::split(line) {
+                    self.diagnostics.error(setting.at(0), message);
+                }
+            }
+            ("http-delivery-url", Some(Value::Text(url))) => {
+                if let Err(message) = url.parse::<WebUrl>() {
+                    self.diagnostics.error(setting.at(0), message);
+                }
+            }
+            (name, Some(value)) if name.contains("dkim-") => self.signature(setting, name, value),
+            _ => {}
+        }
+    }
+
+    /// The DNS knows no queue in braces: its own section has to say where its mail goes.
+    fn leads_somewhere(&self, queue: &str) -> bool {
+        let leads = |vmta: &String| {
+            let settings = self.config.queue(queue, vmta);
+            !settings.smtp_hosts.is_empty() || settings.delivery_type != DeliveryType::Smtp
+        };
+        !queue.starts_with('{') || self.config.vmtas.keys().any(leads)
+    }
+
+    /// Copies go to addresses that have a domain.
+    fn copy_to(&mut self, setting: &Setting) {
+        let Some(to) = setting.text(0) else { return };
+        let wrong = if !is_complete(to) {
+            "is no complete address: USER@DOMAIN is expected"
+        } else if setting.row.name == "bcc" && !to.is_ascii() {
+            "has letters that not every server takes"
+        } else {
+            return;
+        };
+        self.diagnostics.error(setting.at(0), format!("`{to}` {wrong}"));
+    }
+
+    /// Which virtual MTAs are warmed up, and how many messages they get, mean nothing alone.
+    fn cold_virtual_mtas(&mut self) {
+        let vmtas = self.root.sections.iter().filter(|s| s.scope == Scope::VirtualMta);
+        let mut idle = None;
+        for vmta in vmtas {
+            for cold in vmta.settings.iter().filter(|s| s.row.name == COLD) {
+                if cold.text(0) == Some(&vmta.name) {
+                    self.diagnostics.error(cold.at(0), "a virtual MTA cannot warm itself up");
+                }
+            }
+            let warms_up = |of: &VirtualMta| !of.cold.is_empty();
+            if idle.is_none() && !self.config.vmtas.get(&vmta.name).is_some_and(warms_up) {
+                let most = vmta.sections.iter().flat_map(|domain| &domain.settings);
+                idle = most.filter(|s| s.row.name == MOST_COLD).find(|s| s.text(0).is_some());
+            }
+        }
+        // Many a configuration has it everywhere: one line says it all.
+        if let Some(most) = idle {
+            let message = format!("{MOST_COLD} limits nothing in a virtual MTA without {COLD}");
+            let warning = Diagnostic::warning(&most.keyword, message);
+            self.diagnostics.push(warning.with_help("max-msg-rate N/d limits what it sends"));
+        }
+        let named = self.root.sections.iter().flat_map(|s| &s.settings);
+        let cold = named.filter(|s| s.row.name == COLD).find(|s| s.text(0).is_some());
+        if let Some(cold) = cold.filter(|_| !is_given(self.root, MOST_COLD)) {
+            let message = format!("this virtual MTA gets no mail without {MOST_COLD}");
+            self.diagnostics.warning(cold.at(0), message);
+        }
+    }
+
+    /// `dkim-…` and `second-dkim-…`.
+    fn signature(&mut self, setting: &Setting, name: &str, value: &Value) {
+        match value {
+            Value::Text(text) if name.contains("dkim-identity") => {
+                if let Err(message) = identity(text) {
+                    self.diagnostics.error(setting.at(0), message);
+                }
+            }
+            Value::Text(text) if name.ends_with("dkim-sign") => {
+                let wanted = !matches!(text.as_str(), "no" | "false");
+                if wanted && self.config.domain_keys.all().next().is_none() {
+                    let message = format!("{name} has no effect without a key");
+                    let warning = Diagnostic::warning(&setting.keyword, message);
+                    self.diagnostics.push(warning.with_help("add domain-key SELECTOR,DOMAIN,FILE"));
+                }
+            }
+            Value::Text(text) if name.ends_with("dkim-query-method") && !finds_keys(text) => {
+                let message = format!("receivers find no key by `{text}` (RFC 6376)");
+                let warning = Diagnostic::warning(setting.at(0), message);
+                self.diagnostics.push(warning.with_help(format!("{DNS_TXT} is the only way")));
+            }
+            Value::Text(text) if text == "rsa-sha1" => {
+                let message = "receivers refuse rsa-sha1 (RFC 8301): rsa-sha256 takes its place";
+                self.diagnostics.warning(setting.at(0), message);
+            }
+            Value::List(names) => {
+                for name in names {
+                    let at = setting.item(name);
+                    if !is_field_name(name) {
+                        let message = format!("`{name}` cannot be the name of a header");
+                        self.diagnostics.error(&at, message);
+                    } else if name.starts_with('/') {
+                        let message = format!("`{name}` is no expression here, and fits no header");
+                        let warning = Diagnostic::warning(&at, message);
+                        self.diagnostics.push(warning.with_help("name each header"));
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn delivery_type(&mut self, setting: &Setting, kind: &str) {
+        let needed = match kind {
+            "file" => "file-destination",
+            "pipe" => "command",
+            "http-delivery" => "http-delivery-url",
+            _ => return,
+        };
+        if !is_given(self.root, needed) {
+            self.diagnostics.error(setting.at(0), format!("type {kind} needs {needed}"));
+        }
+    }
+
+    fn starttls(&mut self, section: &Checked) {
+        let given = |name, flag| {
+            let mut settings = section.settings.iter().filter(move |s| s.row.name == name);
+            settings.rfind(|s| s.value(0) == Some(&Value::Bool(flag)))
+        };
+        let required = given("require-starttls", true);
+        if let (Some(required), Some(_)) = (required, given("use-starttls", false)) {
+            let message = "require-starttls has no effect while use-starttls is no";
+            self.diagnostics.warning(&required.keyword, message);
+        }
+    }
+
+    fn tls(&mut self) {
+        tls_faults(self.root).into_iter().for_each(|fault| self.diagnostics.push(fault));
+        if self.config.listeners.iter().any(|listener| listener.tls.is_some()) {
+            return;
+        }
+        for section in std::iter::once(self.root).chain(&self.root.sections) {
+            let needs = |setting: &&Setting| {
+                let is_one = NEED_CERTIFICATE.contains(&(section.scope, setting.row.name));
+                is_one && setting.value(0) == Some(&Value::Bool(true))
+            };
+            for setting in section.settings.iter().filter(needs) {
+                let message = format!("{} has no effect without a certificate", setting.row.name);
+                let warning = Diagnostic::warning(&setting.keyword, message);
+                self.diagnostics.push(warning.with_help("add smtp-server-tls-certificate FILE"));
+            }
+        }
+    }
+
+    fn server(&mut self) {
+        if self.config.server.log_file.is_none() {
+            let message = "no log-file: the log goes to standard error";
+            self.diagnostics.push(Diagnostic::general(message));
+        }
+        if let Some(pickup) = &self.config.server.pickup
+            && pickup.directory == pickup.bad_directory
+        {
+            let message = "pickup: files without a message need a directory of their own";
+            self.diagnostics.push(Diagnostic::general(message).into_error());
+        }
+        let public = self.config.listeners.iter().any(|l| !l.address.ip().is_loopback());
+        let stranger = self.config.source(STRANGER, None, None);
+        if public && stranger.always_allow_relaying && !stranger.require_auth {
+            let message = "anyone who can connect may send to any domain: this is an open relay";
+            let help = "set always-allow-relaying for known networks or for <source {auth}> only";
+            self.diagnostics.push(Diagnostic::general(message).with_help(help));
+        }
+    }
+
+    fn source_groups(&mut self) {
+        let groups = self.config.source_groups.values();
+        let reserved: u64 = groups.map(|group| u64::from(group.reserved_smtp_in)).sum();
+        let all = self.config.server.total_max_smtp_in;
+        if reserved > 0 && reserved >= u64::from(all) {
+            let message = format!("{reserved} inbound connections are reserved, and {all} allowed");
+            let help = "clients without a <source-group> get none: raise total-max-smtp-in";
+            self.diagnostics.push(Diagnostic::general(message).with_help(help));
+        }
+    }
+
+    fn api(&mut self) {
+        let api = &self.config.api;
+        // Keys are said in the other part of a cluster's configuration.
+        let is_part = self.config.server.cluster_listener.is_some() && combine::is_local(self.root);
+        if !api.listeners.is_empty() && !api.has_keys() && !is_part {
+            let message = "nobody may submit mail over HTTP: <transmissions-api> has no api-key";
+            self.diagnostics.push(Diagnostic::general(message).with_help("add api-key KEY"));
+        }
+    }
+
+    fn web(&mut self) {
+        let server = &self.config.server;
+        let web = &server.web;
+        if web.addresses().is_empty() {
+            // Who may read is said in the other part of a cluster's configuration.
+            let is_part = server.cluster_listener.is_some() && combine::is_local(self.root);
+            let port = self.root.settings.iter().find(|s| s.row.name == "http-mgmt-port");
+            if let Some(port) = port.filter(|_| web.port != 0 && !is_part) {
+                let message = "the web monitor is not opened: nobody may read it";
+                let warning = Diagnostic::warning(&port.keyword, message);
+                self.diagnostics.push(warning.with_help("add http-access NETWORK monitor"));
+            }
+            return;
+        }
+        if let Some(role) = web.access.of_strangers() {
+            let what = if role > Role::Monitor { "give commands to" } else { "read" };
+            let message = format!("everybody who can connect may {what} the web monitor");
+            let help = "name the networks of operators as http-access";
+            self.diagnostics.push(Diagnostic::general(message).with_help(help));
+        }
+        let port = web.port;
+        if server.health_listener.is_some_and(|health| health.port() == port) {
+            let message = format!("health-listener has port {port}: the web monitor is not opened");
+            let help = "give the monitor another one: http-mgmt-port PORT";
+            self.diagnostics.push(Diagnostic::general(message).with_help(help));
+        }
+    }
+}
+
+fn unknown(at: &Text, name: &str, target: Target, known: HashSet<&str>) -> Diagnostic {
+    let what = match target {
+        Target::VmtaOrPool => "virtual MTA or pool",
+        Target::Vmta => "virtual MTA",
+        Target::Section(scope) => scope.tag(),
+    };
+    let error = Diagnostic::error(at, format!("{what} `{name}` does not exist"));
+    if name.eq_ignore_ascii_case(BY_SOURCE_IP) {
+        let help = format!("name one: {BY_SOURCE_IP} is for default-virtual-mta only");
+        return error.with_help(help);
+    }
+    let mut known: Vec<_> = known.into_iter().collect();
+    known.sort_unstable();
+    error.with_optional_help(did_you_mean(name, known))
+}
+
+/// Does one of the ways in `dkim-query-method` lead to a key?
+fn finds_keys(ways: &str) -> bool {
+    ways.split(':').any(|way| way.trim().eq_ignore_ascii_case(DNS_TXT))
+}
+
+/// Does any section give this directive a value?
+fn is_given(section: &Checked, name: &str) -> bool {
+    let given = |s: &Setting| s.row.name == name && s.value(0).is_some();
+    section.settings.iter().any(given) || section.sections.iter().any(|s| is_given(s, name))
+}

@@ -1,0 +1,234 @@
+//! Names that nothing has, where PowerMTA takes them silently: sections to which no client and no
+//! mail comes, and words that fit nothing or are left as they stand.
+
+use std::collections::{BTreeSet, HashSet};
+
+use super::dsn_template_vars;
+use super::references::{Target, names, target};
+use crate::diagnostic::{Diagnostic, Diagnostics, did_you_mean};
+use crate::lookup::{AUTH_SOURCE, PICKUP_SOURCE};
+use crate::model::api::API_SOURCE;
+use crate::model::pseudo_queues::sends_nothing;
+use crate::model::rollups::is_rollup;
+use crate::resolve::build::identity;
+use crate::schema::checker::{Checked, Setting};
+use crate::schema::directive::Scope;
+use crate::settings::{BY_SOURCE_IP, Config, Identity, VirtualMta};
+use crate::syntax::command_line::{MESSAGE_NAMES, unknown_name};
+use crate::syntax::network::{holds, parse_network};
+use crate::syntax::value::Value;
+
+/// Sources that are used without being named anywhere.
+const OWN_SOURCES: [&str; 3] = [AUTH_SOURCE, PICKUP_SOURCE, API_SOURCE];
+/// Directives that name a domain which signs.
+const IDENTITIES: [&str; 4] = [
+    "dkim-identity",
+    "dkim-identity-fallback",
+    "second-dkim-identity",
+    "second-dkim-identity-fallback",
+];
+/// Limits for each source address in a network.
+const SOURCE_LIMITS: [&str; 4] = [
+    "source-ip-max-smtp-out",
+    "source-ip-max-connect-rate",
+    "source-ip-max-msg-rate",
+    "source-ip-max-data-volume-rate",
+];
+
+/// Tells of each, with the name that was probably meant.
+pub(crate) fn check(root: &Checked, config: &Config, diagnostics: &mut Diagnostics) {
+    let mut all = vec![root];
+    let mut next = 0;
+    while let Some(section) = all.get(next).copied() {
+        all.extend(&section.sections);
+        next += 1;
+    }
+    sources(&all, diagnostics);
+    queues(&all, diagnostics);
+    queue_filters(&all, config, diagnostics);
+    names_of_messages(&all, diagnostics);
+    names_of_notices(&all, diagnostics);
+    identities(&all, config, diagnostics);
+    source_limits(root, config, diagnostics);
+}
+
+/// All lines with this directive.
+fn lines<'a>(
+    all: &'a [&'a Checked],
+    directive: &'static str,
+) -> impl Iterator<Item = &'a Setting> + 'a {
+    all.iter().flat_map(|section| &section.settings).filter(move |s| s.row.name == directive)
+}
+
+/// A `<source>` whose name is no network is for listeners and users that name it.
+fn sources(all: &[&Checked], diagnostics: &mut Diagnostics) {
+    let named: HashSet<&str> = all.iter().copied().flat_map(sources_in).collect();
+    for section in all.iter().filter(|section| section.scope == Scope::Source) {
+        let (name, at) = (section.name.as_str(), &section.argument);
+        if name == PICKUP_SOURCE {
+            without_address(section, diagnostics);
+        }
+        if named.contains(name) || OWN_SOURCES.contains(&name) {
+            continue;
+        }
+        if is_meant_as_network(name) {
+            if let Err(message) = parse_network(name) {
+                diagnostics.warning(at, format!("{message}: no client comes from there"));
+            }
+        } else if let Some(help) = did_you_mean(name, OWN_SOURCES) {
+            let message = format!("nobody has the source `{name}`");
+            diagnostics.push(Diagnostic::warning(at, message).with_help(help));
+        }
+    }
+}
+
+/// The sources that lines of a section name.
+fn sources_in(section: &Checked) -> Vec<&str> {
+    let is_source = |setting: &&Setting| {
+        target(section.scope, setting.row.name) == Some(Target::Section(Scope::Source))
+    };
+    section.settings.iter().filter(is_source).flat_map(names).collect()
+}
+
+/// `10.1.0.300`, `10.1` and `::1/129`, but neither `customers` nor `2024`.
+fn is_meant_as_network(name: &str) -> bool {
+    let has_digits = name.starts_with(|c: char| c.is_ascii_digit()) || name.contains(':');
+    has_digits
+        && name.contains(['.', ':', '/'])
+        && name.chars().all(|c| c.is_ascii_hexdigit() || ".:/".contains(c))
+}
+
+/// Files that are picked up come in on no address.
+fn without_address(pickup: &Checked, diagnostics: &mut Diagnostics) {
+    let default = pickup.settings.iter().filter(|s| s.row.name == "default-virtual-mta");
+    let is_word = |name: &str| name.eq_ignore_ascii_case(BY_SOURCE_IP);
+    for setting in default.filter(|setting| setting.text(0).is_some_and(is_word)) {
+        let message = "files come in on no address: the default virtual MTA sends their mail";
+        diagnostics.warning(setting.at(0), message);
+    }
+}
+
+/// No domain of the DNS is called like the queue of a rollup, or has braces: there is such a queue
+/// only where something puts mail into it.
+fn queues(all: &[&Checked], diagnostics: &mut Diagnostics) {
+    let redirected = lines(all, "queue-to").filter_map(|setting| setting.text(0));
+    let rolled_up = lines(all, "mx").filter_map(|setting| setting.text(1));
+    let known: BTreeSet<String> = redirected.chain(rolled_up).map(str::to_lowercase).collect();
+    for section in all.iter().filter(|section| section.scope == Scope::Domain) {
+        let name = section.name.to_lowercase();
+        let is_own = is_rollup(&name) || name.starts_with('{');
+        // What macros and patterns stand for may be in use in part.
+        let is_one = !name.contains(['$', '*']);
+        if !is_own || !is_one || known.contains(&name) || sends_nothing(&name) {
+            continue;
+        }
+        let message = format!("no mail is in a queue `{name}`: this section has no effect");
+        let help = did_you_mean(&name, known.iter().map(String::as_str));
+        let warning = Diagnostic::warning(&section.argument, message);
+        diagnostics.push(warning.with_optional_help(help));
+    }
+}
+
+/// Rows have the virtual MTA that sends.
+fn queue_filters(all: &[&Checked], config: &Config, diagnostics: &mut Diagnostics) {
+    let vmtas: BTreeSet<&str> = config.vmtas.keys().map(String::as_str).collect();
+    for setting in lines(all, "queue-filter") {
+        let Some(Value::List(patterns)) = setting.value(0) else { continue };
+        for pattern in patterns {
+            let Some((_, name)) = pattern.split_once('/') else { continue };
+            let is_it = |known: &str| known.eq_ignore_ascii_case(name);
+            if name.contains('*') || vmtas.iter().any(|vmta| is_it(vmta)) {
+                continue;
+            }
+            let message = format!("there is no virtual MTA `{name}`: no row is about this queue");
+            let help = match config.pools.keys().any(|pool| is_it(pool)) {
+                true => Some("this is a pool: name the members that send".to_owned()),
+                false => did_you_mean(name, vmtas.iter().copied()),
+            };
+            let warning = Diagnostic::warning(&setting.item(pattern), message);
+            diagnostics.push(warning.with_optional_help(help));
+        }
+    }
+}
+
+/// `$user` and its like, in what is done with a message.
+fn names_of_messages(all: &[&Checked], diagnostics: &mut Diagnostics) {
+    for setting in lines(all, "command").chain(lines(all, "file-destination")) {
+        let Some(name) = setting.text(0).and_then(unknown_name) else { continue };
+        let message = format!("`${name}` says nothing of a message, and is left as it stands");
+        let warning = Diagnostic::warning(&setting.item(&format!("${name}")), message);
+        diagnostics.push(warning.with_optional_help(did_you_mean(name, MESSAGE_NAMES)));
+    }
+}
+
+/// `${recipient}` and its like, in notices of failure.
+fn names_of_notices(all: &[&Checked], diagnostics: &mut Diagnostics) {
+    let templates = ["dsn-failed-from-template", "dsn-failed-subject-template"];
+    for setting in templates.into_iter().flat_map(|template| lines(all, template)) {
+        dsn_template_vars::unknown(setting.at(0))
+            .into_iter()
+            .for_each(|told| diagnostics.push(told));
+    }
+}
+
+/// On whose behalf mail is signed: without a key for that domain it goes out unsigned.
+fn identities(all: &[&Checked], config: &Config, diagnostics: &mut Diagnostics) {
+    // Then messages may bring keys of their own.
+    let is_allowed = |setting: &Setting| setting.value(0) == Some(&Value::Bool(true));
+    if lines(all, "process-x-dkim-key").any(is_allowed) {
+        return;
+    }
+    let has_key = config.domain_keys.any_fits();
+    for setting in IDENTITIES.into_iter().flat_map(|directive| lines(all, directive)) {
+        // What is none has been said.
+        let Some(Ok(Identity::Fixed { domain, .. })) = setting.text(0).map(identity) else {
+            continue;
+        };
+        if !has_key(&domain) {
+            let message = format!("nothing is signed for `{domain}`: no domain-key fits it");
+            let warning = Diagnostic::warning(setting.at(0), message);
+            let help = format!("add domain-key SELECTOR,{domain},FILE");
+            diagnostics.push(warning.with_help(help));
+        }
+    }
+}
+
+/// Limits on source addresses are about those of a network: where nothing is sent from it, they limit
+/// nothing.
+fn source_limits(root: &Checked, config: &Config, diagnostics: &mut Diagnostics) {
+    let levels = [Scope::VirtualMta, Scope::VirtualMtaPool];
+    let levels = root.sections.iter().filter(|section| levels.contains(&section.scope));
+    for level in std::iter::once(root).chain(levels) {
+        let domains = level.sections.iter().filter(|section| section.scope == Scope::Domain);
+        let settings = domains.flat_map(|domain| &domain.settings);
+        let mut limits = settings.filter(|s| SOURCE_LIMITS.contains(&s.row.name)).peekable();
+        if limits.peek().is_none() {
+            continue;
+        }
+        let senders = senders(level, config);
+        // There the system chooses, and nobody knows yet what.
+        if senders.is_empty() || senders.iter().any(|vmta| vmta.source_hosts.is_empty()) {
+            continue;
+        }
+        for limit in limits {
+            let Some(Value::Network(network)) = limit.value(0) else { continue };
+            let mut sources = senders.iter().flat_map(|vmta| &vmta.source_hosts);
+            if !sources.any(|source| holds(network, source.address)) {
+                let message = format!("this limits nothing: no smtp-source-host is in {network}");
+                diagnostics.warning(limit.at(0), message);
+            }
+        }
+    }
+}
+
+/// The virtual MTAs for which the `<domain>` sections of the top level, a virtual MTA or a pool count.
+fn senders<'c>(level: &Checked, config: &'c Config) -> Vec<&'c VirtualMta> {
+    match level.scope {
+        Scope::VirtualMta => config.vmtas.get(&level.name).into_iter().collect(),
+        Scope::VirtualMtaPool => {
+            let members = config.pools.get(&level.name).map_or(&[][..], |pool| &pool.members);
+            members.iter().filter_map(|member| config.vmtas.get(member)).collect()
+        }
+        _ => config.vmtas.values().collect(),
+    }
+}

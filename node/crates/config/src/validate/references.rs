@@ -1,0 +1,111 @@
+//! Directives that name sections.
+
+use std::collections::{HashMap, HashSet};
+
+use crate::schema::checker::{Checked, Setting};
+use crate::schema::directive::Scope;
+use crate::syntax::value::Value;
+
+/// What kind of name a directive's value is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Target {
+    /// A virtual MTA or a pool.
+    VmtaOrPool,
+    Vmta,
+    /// A section of this scope.
+    Section(Scope),
+}
+
+/// Scope, directive, what it names.
+const REFERENCES: &[(Scope, &str, Target)] = &[
+    (Scope::Source, "default-virtual-mta", Target::VmtaOrPool),
+    (Scope::Global, "invalid-virtual-mta-fallback", Target::VmtaOrPool),
+    (Scope::Domain, "reroute-to-virtual-mta", Target::VmtaOrPool),
+    (Scope::Domain, "backoff-reroute-to-virtual-mta", Target::VmtaOrPool),
+    (Scope::VirtualMta, "cold-virtual-mta", Target::Vmta),
+    (Scope::VirtualMtaPool, "cold-virtual-mta", Target::Vmta),
+    (Scope::VirtualMtaPool, "virtual-mta", Target::Vmta),
+    (Scope::Global, "smtp-listener", Target::Section(Scope::Source)),
+    (Scope::SmtpUser, "source", Target::Section(Scope::Source)),
+    (Scope::SmtpListener, "source", Target::Section(Scope::Source)),
+    (Scope::Source, "source-group", Target::Section(Scope::SourceGroup)),
+    (Scope::Source, "pattern-list", Target::Section(Scope::PatternList)),
+    (Scope::Source, "rewrite-list", Target::Section(Scope::RewriteList)),
+    (Scope::VirtualMta, "rewrite-list", Target::Section(Scope::RewriteList)),
+    (Scope::VirtualMtaPool, "rewrite-list", Target::Section(Scope::RewriteList)),
+    (Scope::Source, "suppression-lists", Target::Section(Scope::AddressList)),
+    (Scope::Domain, "smtp-pattern-list", Target::Section(Scope::SmtpPatternList)),
+    (Scope::Global, "use-proxy", Target::Section(Scope::Proxy)),
+    (Scope::VirtualMta, "use-proxy", Target::Section(Scope::Proxy)),
+];
+
+/// What a directive of a section names, if it names anything.
+pub(crate) fn target(scope: Scope, directive: &str) -> Option<Target> {
+    let of_it = |(within, name, _): &&(Scope, &str, Target)| *within == scope && *name == directive;
+    REFERENCES.iter().find(of_it).map(|(.., target)| *target)
+}
+
+/// The names in such a directive.
+pub(crate) fn names(setting: &Setting) -> Vec<&str> {
+    match setting.values.as_slice() {
+        [Value::Text(name), ..] => vec![name.as_str()],
+        [Value::List(names), ..] => names.iter().map(String::as_str).collect(),
+        [Value::Listen(_), Value::Options(options), ..] => {
+            let sources = options.iter().filter(|(option, _)| option == "source");
+            sources.map(|(_, name)| name.as_str()).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Names of sections as their tags have them.
+struct Spellings {
+    exact: HashSet<(Scope, String)>,
+    /// By the name in lower case.
+    any_case: HashMap<(Scope, String), String>,
+}
+
+/// PowerMTA takes names in another case than that of their section: gives them its spelling.
+pub(crate) fn respell(root: &mut Checked) {
+    let named = root.sections.iter().map(|section| (section.scope, &section.name));
+    let spellings = Spellings {
+        exact: named.clone().map(|(scope, name)| (scope, name.clone())).collect(),
+        any_case: named.map(|(scope, name)| ((scope, name.to_lowercase()), name.clone())).collect(),
+    };
+    spellings.give(root);
+}
+
+impl Spellings {
+    fn give(&self, section: &mut Checked) {
+        for setting in &mut section.settings {
+            let Some(target) = target(section.scope, setting.row.name) else { continue };
+            for value in &mut setting.values {
+                match value {
+                    Value::Text(name) => self.mend(target, name),
+                    Value::List(names) => names.iter_mut().for_each(|it| self.mend(target, it)),
+                    Value::Options(all) => {
+                        all.iter_mut().for_each(|it| self.mend(target, &mut it.1))
+                    }
+                    _ => {}
+                }
+            }
+        }
+        section.sections.iter_mut().for_each(|inner| self.give(inner));
+    }
+
+    fn mend(&self, target: Target, name: &mut String) {
+        let scopes = match &target {
+            Target::VmtaOrPool => &[Scope::VirtualMta, Scope::VirtualMtaPool][..],
+            Target::Vmta => &[Scope::VirtualMta],
+            Target::Section(scope) => std::slice::from_ref(scope),
+        };
+        if scopes.iter().any(|scope| self.exact.contains(&(*scope, name.clone()))) {
+            return;
+        }
+        let lower = name.to_lowercase();
+        let alike = scopes.iter().find_map(|scope| self.any_case.get(&(*scope, lower.clone())));
+        if let Some(alike) = alike {
+            name.clone_from(alike);
+        }
+    }
+}

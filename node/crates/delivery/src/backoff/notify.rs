@@ -1,0 +1,89 @@
+//! The mail that tells operators of a queue that its mode has changed, or one of its addresses.
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{MessageId, QueueName};
+use convoy_config::Config;
+use convoy_message::address::Address;
+use convoy_message::received;
+use convoy_state::model::Submission;
+
+use crate::outcome::report::notice_envelope;
+
+/// Characters in a line of text (RFC 5322 2.1.1 allows 998 octets).
+const LINE_MAX: usize = 200;
+
+/// One mail for each address. An address without a domain is at this host; one that is none is
+/// passed over.
+pub(super) fn mails(
+    config: &Config,
+    to: &[String],
+    queue: &QueueName,
+    text: &str,
+    now: Timestamp,
+) -> Vec<Submission> {
+    let host = &config.server.host_name;
+    let address = |text: &String| {
+        let full = if text.contains('@') { text.clone() } else { format!("{text}@{host}") };
+        Address::parse(&full).ok()
+    };
+    let mail = |address: Address| {
+        let id = MessageId::new(now, rand::random());
+        let body = Bytes::from(compose(config, &address, id, queue, text, now));
+        let envelope = notice_envelope(config, &address, id, &body, now);
+        Submission { envelope, body, records: Vec::new() }
+    };
+    to.iter().filter_map(address).map(mail).collect()
+}
+
+fn compose(
+    config: &Config,
+    to: &Address,
+    id: MessageId,
+    queue: &QueueName,
+    text: &str,
+    now: Timestamp,
+) -> String {
+    let host = &config.server.host_name;
+    let default_from = format!("Mail Delivery System <MAILER-DAEMON@{host}>");
+    let from = config.server.dsn_from.as_deref().unwrap_or(&default_from);
+    // What a server said may hold anything.
+    let clean: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
+    let what = clean.split(':').next().unwrap_or_default();
+    let what = what.split(" until ").next().unwrap_or_default();
+    let characters: Vec<char> = clean.chars().collect();
+    let lines: Vec<String> =
+        characters.chunks(LINE_MAX).map(|line| line.iter().collect()).collect();
+    let text = lines.join("\r\n");
+    format!(
+        "From: {from}\r\nTo: {to}\r\nSubject: {queue}: {what}\r\nDate: {}\r\n\
+         Message-ID: <{id}@{host}>\r\nAuto-Submitted: auto-generated\r\nMIME-Version: 1.0\r\n\
+         Content-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit\r\n\r\n\
+         This is the mail system at {host}.\r\n\r\nQueue {queue}: {text}\r\n\r\n\
+         Its state now: mtactl show queues {queue} --mode-events\r\n",
+        received::date(now)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_operator_gets_a_mail_that_no_server_can_bend() {
+        let config = Config::from_text("host-name mta.example\n").unwrap();
+        let to = ["ops@example.com", "postmaster", "not an address@"].map(str::to_owned);
+        let queue = "a.com/v".parse().unwrap();
+        let text = format!("backoff mode until 2026: \"421 a\r\nBcc: x@y {}\"", "long ".repeat(99));
+        let mails = mails(&config, &to, &queue, &text, Timestamp(0));
+        let addresses: Vec<String> =
+            mails.iter().map(|m| m.envelope.recipients[0].address.to_string()).collect();
+        assert_eq!(addresses, ["ops@example.com", "postmaster@mta.example"]);
+        let body = std::str::from_utf8(&mails[0].body).unwrap();
+        let (head, rest) = body.split_once("\r\n\r\n").unwrap();
+        assert!(head.contains("Subject: a.com/v: backoff mode\r\n"), "{head}");
+        assert!(!head.contains("Bcc") && !rest.contains("\nBcc"), "{body}");
+        assert!(rest.contains("\"421 a"), "{rest}");
+        assert!(body.lines().all(|line| line.len() < 998));
+    }
+}

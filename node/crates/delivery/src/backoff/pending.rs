@@ -1,0 +1,232 @@
+//! What this node has said about queues and the cluster does not show yet. Pure.
+//!
+//! A node goes by its own words at once; the log makes one order of the words of all nodes. Of what
+//! happens within a batch only the last word about a queue is proposed, and none when it says what
+//! is known already, so that a storm of replies makes few entries.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::QueueName;
+use convoy_state::meta::model::Said;
+use convoy_state::meta::throttle::{Restraints, Subject, Word};
+
+/// Words that are remembered; more are not said.
+const WORDS_MAX: usize = 20_000;
+/// Words in one proposal.
+const BATCH: usize = 64;
+/// What was taken is shown here a moment later. It is not waited for any longer than this.
+const SHOWN_WITHIN: Duration = Duration::from_secs(5);
+
+/// How far a word has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    /// It goes with the next batch.
+    Waiting,
+    /// It goes once the word before it is shown, or this time has passed.
+    Behind(Timestamp),
+    /// It is on its way.
+    Proposed,
+    /// The log has it, or another one in its place. It is to be shown soon.
+    Decided(Timestamp),
+}
+
+#[derive(Clone, Debug)]
+struct Own {
+    queue: QueueName,
+    word: Word,
+    /// Index of the last word that was known when this one was said.
+    after: u64,
+    step: Step,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Memory {
+    own: BTreeMap<Subject, Own>,
+}
+
+impl Memory {
+    /// The last word about a queue.
+    pub(super) fn last_word<'a>(
+        &'a self,
+        shown: &'a Restraints,
+        queue: &QueueName,
+        source: Option<IpAddr>,
+    ) -> Option<&'a Word> {
+        if !self.own.is_empty()
+            && let Some(own) = self.own.get(&Subject::of(queue, source))
+        {
+            return Some(&own.word);
+        }
+        shown.last_word(queue, source)
+    }
+
+    pub(super) fn say(
+        &mut self,
+        shown: &Restraints,
+        queue: &QueueName,
+        source: Option<IpAddr>,
+        word: Word,
+    ) {
+        let subject = Subject::of(queue, source);
+        let (after, step) = match self.own.get(&subject) {
+            Some(Own { after, step: step @ (Step::Waiting | Step::Behind(_)), .. }) => {
+                (*after, *step)
+            }
+            Some(Own { after, step: Step::Proposed | Step::Decided(_), .. }) => {
+                (*after, Step::Behind(word.since + SHOWN_WITHIN))
+            }
+            None if self.own.len() >= WORDS_MAX => return,
+            None => (index(shown, queue, source), Step::Waiting),
+        };
+        self.own.insert(subject, Own { queue: queue.clone(), word, after, step });
+    }
+
+    /// Is there a word about a source address?
+    pub(super) fn names_sources(&self) -> bool {
+        self.own.keys().next_back().is_some_and(|subject| subject.source.is_some())
+    }
+
+    /// Is there something to propose?
+    pub(super) fn is_waiting(&self) -> bool {
+        self.own.values().any(|own| own.step == Step::Waiting)
+    }
+
+    /// The next words to propose.
+    pub(super) fn batch(&mut self) -> Vec<Said> {
+        let waiting = self.own.iter_mut().filter(|(_, own)| own.step == Step::Waiting);
+        let said = waiting.take(BATCH).map(|(subject, own)| {
+            own.step = Step::Proposed;
+            let (subject, word) = (subject.clone(), own.word.clone());
+            Said { subject, word, instead_of: Some(own.after) }
+        });
+        said.collect()
+    }
+
+    /// The log has answered to a batch, or the batch was lost and goes again.
+    pub(super) fn answered(&mut self, batch: &[Said], decided: bool, now: Timestamp) {
+        for said in batch {
+            if let Some(own) = self.own.get_mut(&said.subject).filter(|o| o.step == Step::Proposed)
+            {
+                own.step = if decided { Step::Decided(now) } else { Step::Waiting };
+            }
+        }
+    }
+
+    /// Looks at what the cluster shows: what is said there takes the place of own words that were
+    /// said before it was known.
+    pub(super) fn look(&mut self, shown: &Restraints, now: Timestamp) {
+        self.own.retain(|subject, own| {
+            let last = shown.last_word(&own.queue, subject.source);
+            let news = last.filter(|last| last.index > own.after);
+            match (own.step, news) {
+                (Step::Proposed, _) => true,
+                (Step::Waiting | Step::Decided(_), Some(_)) => false,
+                (Step::Waiting, None) => true,
+                (Step::Decided(since), None) => since + SHOWN_WITHIN > now,
+                (Step::Behind(_), Some(news)) => {
+                    (own.after, own.step) = (news.index, Step::Waiting);
+                    news.holds != own.word.holds
+                }
+                (Step::Behind(until), None) => {
+                    if until <= now {
+                        own.step = Step::Waiting;
+                    }
+                    true
+                }
+            }
+        });
+    }
+}
+
+fn index(shown: &Restraints, queue: &QueueName, source: Option<IpAddr>) -> u64 {
+    shown.last_word(queue, source).map_or(0, |last| last.index)
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_state::meta::throttle::End;
+
+    use super::*;
+
+    fn queue() -> QueueName {
+        "a.com/v".parse().unwrap()
+    }
+
+    fn word(holds: bool, at: u64) -> Word {
+        Word { holds, since: Timestamp(at), end: End::Never, reason: String::new(), index: 0 }
+    }
+
+    /// What the cluster shows after these words.
+    fn shown(words: &[(u64, bool)]) -> Restraints {
+        let mut all = Restraints::default();
+        for (index, holds) in words {
+            let word = Word { index: *index, ..word(*holds, 0) };
+            all.say(Subject::of(&queue(), None), word, None).unwrap();
+        }
+        all
+    }
+
+    fn holds(memory: &Memory, shown: &Restraints) -> Option<bool> {
+        memory.last_word(shown, &queue(), None).map(|word| word.holds)
+    }
+
+    #[test]
+    fn a_word_counts_here_at_once_and_is_proposed_once() {
+        let (mut memory, nothing) = (Memory::default(), shown(&[]));
+        for at in 0..1000 {
+            memory.say(&nothing, &queue(), None, word(at % 2 == 0, at));
+        }
+        assert_eq!(holds(&memory, &nothing), Some(false));
+        let batch = memory.batch();
+        assert_eq!((batch.len(), batch[0].instead_of), (1, Some(0)), "the last word of a thousand");
+        assert!(memory.batch().is_empty() && !memory.is_waiting());
+        memory.answered(&batch, false, Timestamp(0));
+        let batch = memory.batch();
+        assert_eq!(batch.len(), 1, "it was lost");
+        memory.answered(&batch, true, Timestamp(0));
+        assert_eq!(holds(&memory, &nothing), Some(false), "it is not shown yet");
+        let known = shown(&[(7, false)]);
+        memory.look(&known, Timestamp(1));
+        assert!(memory.own.is_empty());
+    }
+
+    #[test]
+    fn what_others_say_first_counts() {
+        let (mut memory, nothing) = (Memory::default(), shown(&[]));
+        memory.say(&nothing, &queue(), None, word(true, 1));
+        let known = shown(&[(7, true), (8, false)]);
+        memory.look(&known, Timestamp(1));
+        assert!(memory.batch().is_empty());
+        assert_eq!(holds(&memory, &known), Some(false));
+    }
+
+    #[test]
+    fn a_second_word_waits_until_the_first_one_is_shown() {
+        let (mut memory, nothing) = (Memory::default(), shown(&[]));
+        memory.say(&nothing, &queue(), None, word(true, 1));
+        let batch = memory.batch();
+        memory.say(&nothing, &queue(), None, word(false, 2));
+        assert_eq!(holds(&memory, &nothing), Some(false));
+        memory.answered(&batch, true, Timestamp(2));
+        assert!(memory.batch().is_empty());
+        memory.look(&shown(&[(7, true)]), Timestamp(3));
+        let batch = memory.batch();
+        assert_eq!((batch[0].word.holds, batch[0].instead_of), (false, Some(7)));
+    }
+
+    #[test]
+    fn nothing_is_waited_for_in_vain() {
+        let (mut memory, nothing) = (Memory::default(), shown(&[]));
+        memory.say(&nothing, &queue(), None, word(true, 1));
+        let batch = memory.batch();
+        memory.say(&nothing, &queue(), None, word(false, 2));
+        memory.look(&nothing, Timestamp(2) + SHOWN_WITHIN);
+        assert_eq!(memory.batch().len(), 1);
+        memory.answered(&batch, true, Timestamp(10));
+        memory.look(&nothing, Timestamp(10) + SHOWN_WITHIN);
+        assert!(memory.own.is_empty());
+    }
+}

@@ -1,0 +1,210 @@
+//! Shares restraints on queues with the other nodes, and does what follows when one has changed:
+//! queues go by it, the log and the queue's events tell it, and operators get their mail.
+//!
+//! Every node does the first two; the mail comes from the leader of the meta group alone, which
+//! also notes the end of restraints whose time is over.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, QueueName};
+use convoy_config::{Config, DomainSettings};
+use convoy_state::activity::EventKind;
+use convoy_state::api::{Inbox, Meta};
+use convoy_state::meta::model::Change;
+use convoy_state::meta::throttle::{End, Restraints, Subject, Word};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
+
+use super::{Modes, Occasion, notify, word};
+use crate::context::Environment;
+
+/// Between two proposals: a batch gathers meanwhile.
+const BETWEEN: Duration = Duration::from_secs(1);
+/// A proposal that takes longer is made again.
+const STEP: Duration = Duration::from_secs(10);
+/// After one that failed: there is no quorum, and nothing to gain by haste.
+const AFTER_FAILURE: Duration = Duration::from_secs(5);
+/// Between looks for restraints whose time is over.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// Runs until the node stops.
+pub(crate) async fn follow(env: Arc<Environment>, meta: Arc<dyn Meta>, inbox: Arc<dyn Inbox>) {
+    let modes = &env.modes;
+    let mut cluster = meta.cluster();
+    let mut known = Arc::clone(&cluster.borrow_and_update().restraints);
+    let mut look = interval(LOOK_EVERY);
+    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut next = Instant::now();
+    loop {
+        let is_waiting = modes.memory.lock().is_waiting();
+        tokio::select! {
+            () = env.stopped() => return,
+            changed = cluster.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                let shown = Arc::clone(&cluster.borrow_and_update().restraints);
+                if !Arc::ptr_eq(&shown, &known) {
+                    modes.memory.lock().look(&shown, Timestamp::now());
+                    let news = news(&known, &shown);
+                    tell(&env, meta.as_ref(), inbox.as_ref(), &news).await;
+                    known = shown;
+                }
+            }
+            () = modes.news.notified() => {}
+            () = sleep_until(next), if is_waiting => {
+                let decided = propose(modes, meta.as_ref()).await;
+                next = Instant::now() + if decided { BETWEEN } else { AFTER_FAILURE };
+            }
+            _ = look.tick() => {
+                let now = Timestamp::now();
+                modes.memory.lock().look(&known, now);
+                if leads(meta.as_ref()) {
+                    end(&env, &known, now);
+                }
+            }
+        }
+    }
+}
+
+/// One node does what is to be done once.
+fn leads(meta: &dyn Meta) -> bool {
+    meta.leader(GroupId::META) == Some(meta.me())
+}
+
+/// Proposes one batch. False when it was lost.
+async fn propose(modes: &Modes, meta: &dyn Meta) -> bool {
+    let batch = modes.memory.lock().batch();
+    if batch.is_empty() {
+        return true;
+    }
+    let proposed = timeout(STEP, meta.change(Change::restrain(&batch))).await;
+    let decided = matches!(proposed, Ok(Ok(_)));
+    modes.memory.lock().answered(&batch, decided, Timestamp::now());
+    decided
+}
+
+/// Words that were not known before.
+fn news(known: &Restraints, shown: &Restraints) -> Vec<(Subject, Word)> {
+    let is_new = |(subject, word): &(&Subject, &Word)| known.get(subject) != Some(*word);
+    shown.all().filter(is_new).map(|(subject, word)| (subject.clone(), word.clone())).collect()
+}
+
+/// The one queue that a word is about, if it is about one, with its settings.
+fn one_queue(config: &Config, subject: &Subject) -> Option<(QueueName, Arc<DomainSettings>)> {
+    let (domain, vmta) =
+        subject.queues.split_once('/').filter(|_| !subject.queues.contains('*'))?;
+    // Words are in lower case, and names of virtual MTAs are not.
+    let known = config.vmtas.keys().find(|name| name.eq_ignore_ascii_case(vmta));
+    let vmta = known.map_or(vmta, String::as_str).to_owned();
+    let settings = config.queue(domain, &vmta);
+    Some((QueueName { domain: domain.to_owned(), vmta }, settings))
+}
+
+async fn tell(env: &Environment, meta: &dyn Meta, inbox: &dyn Inbox, news: &[(Subject, Word)]) {
+    let config = env.config.load_full();
+    for (subject, word) in news {
+        env.modes.changed.send_modify(|changed| _ = changed.insert(subject.clone()));
+        let Some((queue, settings)) = one_queue(&config, subject) else {
+            tracing::info!("{}: {}", subject.queues, sentence(subject, word, None));
+            continue;
+        };
+        let after = settings.backoff.to_normal_after.filter(|_| subject.source.is_none());
+        let text = sentence(subject, word, after);
+        env.board.event(&queue, EventKind::Mode, word.since, &text);
+        if subject.source.is_none() || settings.log_disabled_ips {
+            tracing::info!("{queue}: {text}");
+        }
+        let to = match subject.source {
+            None => &settings.backoff.notify,
+            Some(_) => &settings.disabled_source_ip_notify,
+        };
+        if !to.is_empty() && leads(meta) {
+            for mail in notify::mails(&config, to, &queue, &text, Timestamp::now()) {
+                if let Err(error) = inbox.submit(mail).await {
+                    tracing::warn!("{queue}: nobody was told by mail of \"{text}\": {error}");
+                }
+            }
+        }
+    }
+}
+
+/// What has changed, and why.
+fn sentence(subject: &Subject, word: &Word, after: Option<Duration>) -> String {
+    let until = word.ends(after).filter(|_| word.holds);
+    let until = until.map(|until| format!(" until {until}")).unwrap_or_default();
+    let what = match (subject.source, word.holds) {
+        (None, true) => format!("backoff mode{until}"),
+        (None, false) => "normal mode".to_owned(),
+        (Some(source), true) => format!("source address {source} is disabled{until}"),
+        (Some(source), false) => format!("source address {source} is enabled"),
+    };
+    format!("{what}: {}", word.reason)
+}
+
+/// Says that restraints are over whose time is.
+fn end(env: &Environment, known: &Restraints, now: Timestamp) {
+    let held = known.all().filter(|(_, word)| word.holds);
+    let config = env.config.load_full();
+    for (subject, last) in held {
+        let Some((queue, settings)) = one_queue(&config, subject) else { continue };
+        let after = settings.backoff.to_normal_after.filter(|_| subject.source.is_none());
+        // A later word about a pattern may have set it aside.
+        let counts = known.last_word(&queue, subject.source) == Some(last);
+        if !counts || last.holds_at(now, after) {
+            continue;
+        }
+        match subject.source {
+            None => env.modes.note(&queue, &settings, Occasion::Time, "its time was over"),
+            Some(source) => {
+                let word = word(false, End::Never, now, "its time was over");
+                env.modes.say(&queue, Some(source), word);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_is_one_sentence() {
+        let word = |holds, end| Word {
+            holds,
+            since: Timestamp(0),
+            end,
+            reason: "because".to_owned(),
+            index: 1,
+        };
+        let subject = |source| Subject { source, queues: "a.com/v".to_owned() };
+        let address = Some([10, 0, 0, 1].into());
+        for (source, holds, end, expected) in [
+            (None, true, End::Never, "backoff mode: because"),
+            (None, false, End::Never, "normal mode: because"),
+            (address, true, End::Never, "source address 10.0.0.1 is disabled: because"),
+            (address, false, End::Never, "source address 10.0.0.1 is enabled: because"),
+        ] {
+            assert_eq!(sentence(&subject(source), &word(holds, end), None), expected);
+        }
+        let hour = Some(Duration::from_secs(3600));
+        let until = format!("backoff mode until {}: because", Timestamp(3_600_000));
+        assert_eq!(sentence(&subject(None), &word(true, End::Configured), hour), until);
+    }
+
+    #[test]
+    fn a_queue_has_the_name_that_its_virtual_mta_has() {
+        let config = Config::from_text("<virtual-mta News>\n</virtual-mta>\n").unwrap();
+        for (queues, name) in [
+            ("a.com/news", Some("a.com/News")),
+            ("a.com/{default}", Some("a.com/{default}")),
+            ("a.com/gone", Some("a.com/gone")),
+            ("*/news", None),
+        ] {
+            let subject = Subject { source: None, queues: queues.to_owned() };
+            let found = one_queue(&config, &subject).map(|(queue, _)| queue.to_string());
+            assert_eq!(found.as_deref(), name, "{queues}");
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Tells senders who asked for it (`NOTIFY=DELAY`) that their mail still waits, while its queue cannot be
+//! reached: nothing is tried for single messages then, so no result of an attempt would tell them.
+//!
+//! Recipients are found by the time since which they are due. Of a long queue only those are read whose
+//! wait has got longer by another `notify-of-delay-every` since the last failure.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, QueueName};
+use convoy_config::{Config, DomainSettings};
+use convoy_message::Outcome;
+use convoy_state::model::{BodyFault, Due};
+use parking_lot::Mutex;
+
+use super::no_source_ip::{PAGE_ROWS, next_page};
+use crate::content::rewrite;
+use crate::context::Environment;
+use crate::outcome::record::{Attempt, Path};
+use crate::outcome::{damaged_body, report};
+use crate::session::settle_results;
+
+/// Queues remembered. Of one that is forgotten, somebody may be told an interval later.
+const QUEUES_MAX: usize = 10_000;
+
+/// When queues that cannot be reached have failed last.
+#[derive(Debug, Default)]
+pub(crate) struct Failures(Mutex<HashMap<QueueName, Timestamp>>);
+
+impl Failures {
+    /// Notes a failure, and gives the one before it.
+    fn put(&self, queue: &QueueName, now: Timestamp) -> Option<Timestamp> {
+        let mut queues = self.0.lock();
+        if queues.len() >= QUEUES_MAX && !queues.contains_key(queue) {
+            return None;
+        }
+        queues.insert(queue.clone(), now)
+    }
+
+    /// The queue was reached: from now on attempts tell of delays.
+    pub(crate) fn free(&self, queue: &QueueName) {
+        self.0.lock().remove(queue);
+    }
+}
+
+/// A queue that has failed.
+pub(crate) struct Late {
+    pub(crate) env: Arc<Environment>,
+    pub(crate) config: Arc<Config>,
+    pub(crate) settings: Arc<DomainSettings>,
+    pub(crate) queue: QueueName,
+    /// Why it waits.
+    pub(crate) outcome: Outcome,
+    /// How long it waits now, which is about as long as it has waited.
+    pub(crate) wait: Duration,
+}
+
+impl Late {
+    /// Tells all whose time has come, in the partitions that this node leads.
+    pub(crate) async fn run(self, groups: Vec<GroupId>) {
+        let Some(interval) = self.settings.notify_of_delay_every else { return };
+        let now = Timestamp::now();
+        let since = self.env.failures.put(&self.queue, now).unwrap_or(now - self.wait);
+        for (group, term) in self.env.work.led() {
+            if !groups.contains(&group) {
+                continue;
+            }
+            let (queue, newest) = (self.queue.clone(), now - interval);
+            let first = self.env.work.due(group, queue, Timestamp(0), newest, 1).await;
+            let Some(oldest) = first.first().map(|row| row.at) else { continue };
+            for (from, to) in spans(oldest, since, now, interval) {
+                self.span(group, term, from, to).await;
+            }
+        }
+    }
+
+    async fn span(&self, group: GroupId, term: u64, mut from: Timestamp, to: Timestamp) {
+        let mut limit = PAGE_ROWS;
+        loop {
+            let due = self.env.work.due(group, self.queue.clone(), from, to, limit).await;
+            let full = due.len() >= limit;
+            let Some(last) = due.last().map(|row| row.at) else { return };
+            let next = next_page(from, last, limit);
+            // A page that is read once more in full length is told then.
+            if !full || next.0 > from {
+                let whole = |row: &&Due| !full || row.at < next.0;
+                let rows: Vec<_> = due.iter().filter(whole).collect();
+                for rows in rows.chunk_by(|a, b| a.locator == b.locator) {
+                    if self.env.is_stopping() || !self.message(term, rows).await {
+                        return;
+                    }
+                }
+            }
+            if !full {
+                return;
+            }
+            (from, limit) = next;
+        }
+    }
+
+    /// False when nothing can be recorded any more.
+    async fn message(&self, term: u64, rows: &[&Due]) -> bool {
+        let locator = rows[0].locator;
+        let recipients = rows.iter().map(|row| row.recipient);
+        // Somebody else works on it.
+        let Some(claim) = self.env.claims.take(locator, recipients) else { return true };
+        let Some(mut stored) = self.env.work.load(locator).await else { return true };
+        let asks = |number: &u16| {
+            stored.envelope.recipients.get(usize::from(*number)).is_some_and(|r| r.notify.delay())
+        };
+        if !claim.recipients.iter().any(asks) {
+            return true;
+        }
+        let body = self.env.work.body(locator).await;
+        let is_lost = body.is_none() && self.env.work.body_fault(locator) == Some(BodyFault::Lost);
+        // While the body is being repaired, the DSN returns no content.
+        let body = body.unwrap_or_default();
+        rewrite::readdress(&self.config, &self.queue.vmta, &mut stored.envelope);
+        let attempt = Attempt {
+            config: &self.config,
+            settings: &self.settings,
+            stored: &stored,
+            body: &body,
+            path: &Path::default(),
+            now: Timestamp::now(),
+        };
+        let results = if is_lost {
+            let open = stored.waiting.iter().filter(|w| claim.recipients.contains(&w.recipient));
+            damaged_body::results(&attempt, open, BodyFault::Lost)
+        } else {
+            report::delay(&attempt, &claim.recipients, &self.outcome)
+        };
+        settle_results(&self.env, term, results).await
+    }
+}
+
+/// The spans of time, both ends included, in which a recipient became due whose wait has got longer by
+/// another interval after `since` and up to `now`. Nobody is in two of them.
+fn spans(
+    oldest: Timestamp,
+    since: Timestamp,
+    now: Timestamp,
+    interval: Duration,
+) -> Vec<(Timestamp, Timestamp)> {
+    if now.since(since) >= interval {
+        return vec![(oldest, now - interval)];
+    }
+    let intervals = now.since(oldest).as_millis() / interval.as_millis();
+    let waits = (1..=u32::try_from(intervals).unwrap_or(u32::MAX)).rev();
+    waits.map(|n| (Timestamp((since - interval * n).0 + 1), now - interval * n)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_wait_is_told_once_per_interval() {
+        let hours = |n: u64| Timestamp(1_000_000_000 + n * 3_600_000);
+        let interval = Duration::from_secs(4 * 3600);
+        // Attempts every hour; recipients who became due at different times.
+        for due in [hours(0), Timestamp(hours(0).0 + 1), Timestamp(hours(1).0 - 1)] {
+            let told = |hour: u64| {
+                let spans = spans(hours(0), hours(hour - 1), hours(hour), interval);
+                spans.iter().filter(|(from, to)| (*from..=*to).contains(&due)).count()
+            };
+            let at: Vec<u64> = (1..=13).filter(|hour| told(*hour) > 0).collect();
+            let first = if due == hours(0) { 4 } else { 5 };
+            assert_eq!(at, [first, first + 4, first + 8], "{due:?}");
+            assert!((1..=13).all(|hour| told(hour) <= 1));
+        }
+        // After a long pause everybody who is late is told, and nobody twice.
+        assert_eq!(spans(hours(0), hours(1), hours(9), interval), [(hours(0), hours(5))]);
+        assert_eq!(spans(hours(0), hours(1), hours(2), interval), []);
+    }
+}

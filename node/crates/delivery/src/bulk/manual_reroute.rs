@@ -1,0 +1,58 @@
+//! Recipients whom an operator lets go on by other virtual MTAs.
+
+use std::collections::BTreeSet;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{Locator, QueueName};
+use convoy_config::model::pseudo_queues::sends_nothing;
+use convoy_state::model::Waiting;
+use futures_util::{StreamExt as _, stream};
+
+use super::scan::{moves, turn};
+use crate::context::Environment;
+use crate::session::settle;
+
+/// Messages that are worked on at the same time.
+const AT_ONCE: usize = 64;
+
+/// Moves these recipients to other virtual MTAs, which take turns. Gives how many moved: those that are
+/// being sent stay.
+pub(crate) async fn reroute(
+    env: &Environment,
+    messages: Vec<(Locator, Vec<u16>)>,
+    to: &[String],
+) -> u64 {
+    let moving = messages.into_iter().map(|(at, recipients)| message(env, at, recipients, to));
+    let moved: Vec<u64> = stream::iter(moving).buffer_unordered(AT_ONCE).collect().await;
+    moved.into_iter().sum()
+}
+
+async fn message(env: &Environment, locator: Locator, recipients: Vec<u16>, to: &[String]) -> u64 {
+    let led = env.work.led().into_iter().find(|(group, _)| *group == locator.group);
+    let Some((_, term)) = led else { return 0 };
+    let Some(claim) = env.claims.take(locator, recipients) else { return 0 };
+    let Some(stored) = env.work.load(locator).await else { return 0 };
+    let (config, now) = (env.config.load_full(), Timestamp::now());
+    let of = |waiting: &Waiting| &stored.envelope.recipients[usize::from(waiting.recipient)];
+    let is_meant = |waiting: &&Waiting| claim.recipients.contains(&waiting.recipient);
+    let open = || stored.waiting.iter().filter(is_meant);
+    let queues: BTreeSet<&QueueName> = open().map(|waiting| &of(waiting).queue).collect();
+    let mut reports = Vec::new();
+    for from in queues {
+        let others: Vec<&String> = to.iter().filter(|vmta| **vmta != from.vmta).collect();
+        if others.is_empty() || sends_nothing(&from.domain) {
+            continue;
+        }
+        let next = |waiting: &Waiting| {
+            let vmta = others[turn(locator, waiting.recipient) % others.len()];
+            let domain = config.queue_domain(&of(waiting).address.domain_key(), vmta);
+            // What a server said to the old one is no reason to wait; a schedule is.
+            let due = if stored.envelope.schedule.is_none() { now } else { waiting.due };
+            (QueueName { domain, vmta: vmta.clone() }, due)
+        };
+        let here = open().filter(|waiting| of(waiting).queue == *from);
+        reports.push(moves(from, locator, here, next));
+    }
+    let moved: u64 = reports.iter().map(|report| report.results.len() as u64).sum();
+    if settle(env, term, reports).await { moved } else { 0 }
+}

@@ -1,0 +1,227 @@
+//! Messages of a queue whose source addresses exist on no node that is up, or whose proxies are
+//! down. Each is told so, once: a row, and a reason that every replica keeps. One that came by a
+//! pool goes on at once by another member of the pool that can send, and one in the queue of a cold
+//! virtual MTA by one that warms it up, unless it only waits for a proxy.
+//!
+//! A queue of a million messages is gone through once, and from then on only as far as more became
+//! due, until some address is back or the configuration changes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, Locator, QueueName};
+use convoy_config::{Config, DomainSettings};
+use convoy_message::{Class, Envelope, Outcome};
+use convoy_state::meta::queue_pattern::Held;
+use convoy_state::model::{Due, RecipientResult, Stored, Waiting, Wake};
+use futures_util::{StreamExt as _, stream};
+
+use super::scan::turn;
+use crate::content::rewrite;
+use crate::context::Environment;
+use crate::outcome::classify;
+use crate::outcome::record::{Attempt, Path};
+use crate::outcome::report::needs_headers;
+use crate::outcome::results::{Pending, Results};
+use crate::route::plan;
+use crate::session::settle_results;
+
+pub(crate) const PAGE_ROWS: usize = 512;
+/// Recipients that are due at one and the same moment are looked at together, up to so many.
+const PAGE_ROWS_MAX: usize = 1 << 16;
+/// What is due at a time may be seen so much later: it has to be committed and applied.
+const LATE_MS: u64 = 30_000;
+/// New work is gathered for so long.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Messages that are told at the same time.
+const AT_ONCE: usize = 16;
+
+/// Looks at what became due in queues that have no source address. Nothing is tried for it, as
+/// long as its queue waits.
+pub(crate) fn follow(env: &Arc<Environment>, wakes: &[Wake]) {
+    for Wake { queue, .. } in wakes {
+        if let Some(outcome) = env.stranded.expect(queue) {
+            // On failure the arbiter has stopped, and with it the node.
+            env.arbiter().spawn(Strand::new(env, queue, outcome).soon());
+        }
+    }
+}
+
+/// What to do with a queue that has no source address.
+pub(crate) struct Strand {
+    env: Arc<Environment>,
+    config: Arc<Config>,
+    settings: Arc<DomainSettings>,
+    queue: QueueName,
+    /// Why it waits.
+    outcome: Outcome,
+}
+
+impl Strand {
+    pub(crate) fn new(env: &Arc<Environment>, queue: &QueueName, outcome: Outcome) -> Self {
+        let config = env.config.load_full();
+        let settings = config.queue(&queue.domain, &queue.vmta);
+        Self { env: Arc::clone(env), config, settings, queue: queue.clone(), outcome }
+    }
+
+    /// Waits for more of the same, then goes through what is new.
+    async fn soon(self) {
+        tokio::time::sleep(PAUSE).await;
+        let is_paused = Held::new(&self.env.switches.borrow()).paused_by(&self.queue).is_some();
+        let is_cut_off = self.lacks_proxy() || !self.can_send(&self.queue.vmta);
+        if self.env.stranded.look(&self.queue) && !is_paused && is_cut_off {
+            self.run().await;
+        }
+    }
+
+    fn can_send(&self, vmta: &str) -> bool {
+        plan::can_send(&self.config, vmta, self.env.egress.as_ref())
+    }
+
+    /// Is there a proxy for the queue, and none that takes connections?
+    fn lacks_proxy(&self) -> bool {
+        let sources = plan::sources(&self.config, &self.queue.vmta).unwrap_or_default();
+        let is_down = |way| self.env.proxies.is_down(way);
+        !sources.is_empty() && sources.iter().all(|s| s.way.as_ref().is_some_and(is_down))
+    }
+
+    /// Goes through the queue in the partitions that this node leads.
+    pub(crate) async fn run(self) {
+        for (group, term) in self.env.work.led() {
+            self.group(group, term).await;
+        }
+    }
+
+    async fn group(&self, group: GroupId, term: u64) {
+        let began = Timestamp::now();
+        let changes = self.env.egress.changes();
+        let mut from = self.env.stranded.told(&self.queue, group, term);
+        let mut limit = PAGE_ROWS;
+        loop {
+            let due = self.env.work.due(group, self.queue.clone(), from, began, limit).await;
+            let full = due.len() >= limit;
+            let Some(last) = due.last().map(|row| row.at) else { break };
+            if !self.page(term, &due).await || self.env.is_stopping() {
+                return;
+            }
+            if !full {
+                break;
+            }
+            // An address is back: the queue is to be tried rather than told.
+            if changes.has_changed().unwrap_or(true) {
+                return;
+            }
+            (from, limit) = next_page(from, last, limit);
+        }
+        let until = Timestamp(began.0.saturating_sub(LATE_MS));
+        self.env.stranded.set_told(&self.queue, group, term, until);
+    }
+
+    /// False when nothing can be recorded any more.
+    async fn page(&self, term: u64, due: &[Due]) -> bool {
+        let messages: Vec<(Locator, Vec<u16>)> = due
+            .chunk_by(|a, b| a.locator == b.locator)
+            .map(|rows| (rows[0].locator, rows.iter().map(|row| row.recipient).collect()))
+            .collect();
+        let told = messages.into_iter().map(|(at, recipients)| self.message(term, at, recipients));
+        let told: Vec<bool> = stream::iter(told).buffer_unordered(AT_ONCE).collect().await;
+        told.into_iter().all(|recorded| recorded)
+    }
+
+    async fn message(&self, term: u64, locator: Locator, recipients: Vec<u16>) -> bool {
+        // Somebody else works on it.
+        let Some(claim) = self.env.claims.take(locator, recipients) else { return true };
+        let Some(mut stored) = self.env.work.load(locator).await else { return true };
+        rewrite::readdress(&self.config, &self.queue.vmta, &mut stored.envelope);
+        let job = stored.envelope.job.as_deref();
+        let held = Held::new(&self.env.switches.borrow());
+        if job.is_some_and(|job| held.is_job_paused(job)) {
+            return true;
+        }
+        // If the body is damaged, the rows lack their headers. A session deals with the damage.
+        let body = match needs_headers(&self.config) {
+            true => self.env.work.body(locator).await.unwrap_or_default(),
+            false => Bytes::new(),
+        };
+        let path = Path { dlv_type: "smtp", ..Path::default() };
+        let attempt = Attempt {
+            config: &self.config,
+            settings: &self.settings,
+            stored: &stored,
+            body: &body,
+            path: &path,
+            now: Timestamp::now(),
+        };
+        let open = stored.waiting.iter().filter(|w| claim.recipients.contains(&w.recipient));
+        let pending = open.filter_map(|waiting| self.result(&stored, waiting)).collect();
+        settle_results(&self.env, term, Results::new(&attempt, pending)).await
+    }
+
+    /// None for a recipient that knows already, and can go nowhere else.
+    fn result<'a>(&self, stored: &Stored, waiting: &'a Waiting) -> Option<Pending<'a>> {
+        let moved_to = self.other_queue(stored, waiting.recipient);
+        let outcome = match &moved_to {
+            Some(queue) => {
+                let from = if stored.envelope.vmta_pool.is_some() { " of its pool" } else { "" };
+                let reason = format!("{}; {}{from} takes over", self.outcome.reason, queue.vmta);
+                classify::own(Class::Deferred, self.outcome.status, reason)
+            }
+            None if waiting.last.as_ref() == Some(&self.outcome) => return None,
+            None => self.outcome.clone(),
+        };
+        let result = RecipientResult {
+            recipient: waiting.recipient,
+            record: None,
+            outcome,
+            // It stays due: the queue is what waits.
+            next_due: waiting.due,
+            counts_as_attempt: false,
+            moved_to,
+        };
+        Some(Pending { result, row_for: Some(waiting), dsn: None })
+    }
+
+    /// Where a recipient can go on that came by a pool, or waits for a cold virtual MTA. Those that can
+    /// send take turns.
+    fn other_queue(&self, stored: &Stored, recipient: u16) -> Option<QueueName> {
+        let Envelope { vmta_pool, recipients, .. } = &stored.envelope;
+        let others = match vmta_pool {
+            Some(pool) => self.config.pools.get(pool)?.members.iter().collect(),
+            None => self.config.warmer_than(&self.queue.vmta),
+        };
+        if self.can_send(&self.queue.vmta) {
+            // It can send elsewhere, or again.
+            return None;
+        }
+        let able: Vec<&String> = others.into_iter().filter(|name| self.can_send(name)).collect();
+        let vmta = able.get(turn(stored.locator, recipient) % able.len().max(1))?;
+        let address = &recipients[usize::from(recipient)].address;
+        let domain = self.config.queue_domain(&address.domain_key(), vmta);
+        Some(QueueName { domain, vmta: (*vmta).clone() })
+    }
+}
+
+/// Where the next page begins, and how long it is. Pages begin at a time: when all rows of one
+/// were due at the same time, a longer one is needed to get beyond it.
+pub(crate) fn next_page(from: Timestamp, last: Timestamp, limit: usize) -> (Timestamp, usize) {
+    if last > from {
+        return (last, PAGE_ROWS);
+    }
+    if limit < PAGE_ROWS_MAX { (from, limit * 2) } else { (Timestamp(from.0 + 1), PAGE_ROWS) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_get_beyond_a_moment_at_which_many_are_due() {
+        let (one, two) = (Timestamp(1), Timestamp(2));
+        assert_eq!(next_page(one, two, 512), (two, 512));
+        assert_eq!(next_page(one, two, 4096), (two, 512));
+        assert_eq!(next_page(one, one, 512), (one, 1024));
+        assert_eq!(next_page(one, one, PAGE_ROWS_MAX), (two, 512));
+    }
+}

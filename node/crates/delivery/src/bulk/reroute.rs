@@ -1,0 +1,99 @@
+//! `reroute-to-virtual-mta` and `backoff-reroute-to-virtual-mta`: by which other virtual MTAs the
+//! mail of a queue goes on. Pure.
+
+use convoy_base::id::QueueName;
+use convoy_config::Config;
+
+/// Where the mail of a queue goes on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Way {
+    /// It stays.
+    Stays,
+    /// By these virtual MTAs, which take turns.
+    Leads(Vec<String>),
+    /// Each queue on the way sends it to another one that was passed already: it stays.
+    Loops,
+}
+
+/// Follows the way from a queue. `next` names the virtual MTA or the pool to which a queue sends its
+/// mail on, none if it keeps it.
+pub(crate) fn way(
+    config: &Config,
+    start: &QueueName,
+    next: impl Fn(&QueueName) -> Option<String>,
+) -> Way {
+    let (mut passed, mut open) = (vec![start.clone()], vec![start.clone()]);
+    let (mut ends, mut stays) = (Vec::new(), false);
+    while let Some(here) = open.pop() {
+        let Some(name) = next(&here) else {
+            ends.push(here.vmta);
+            continue;
+        };
+        let members = config.pools.get(&name).map_or_else(|| vec![name], |p| p.members.clone());
+        // What is sent to itself is there, but others of its pool may be better off.
+        let is_there = members.contains(&here.vmta);
+        let known = ends.len();
+        for vmta in members {
+            let domain = config.queue_domain(&start.domain, &vmta);
+            let queue = QueueName { domain, vmta };
+            if next(&queue).is_none() {
+                ends.push(queue.vmta);
+            } else if !is_there && !passed.contains(&queue) {
+                passed.push(queue.clone());
+                open.push(queue);
+            }
+        }
+        if is_there && ends.len() == known {
+            stays |= here == *start;
+            ends.push(here.vmta);
+        }
+    }
+    ends.retain(|vmta| *vmta != start.vmta);
+    match (ends.is_empty(), stays) {
+        (false, _) => Way::Leads(ends),
+        (true, true) => Way::Stays,
+        (true, false) if next(start).is_none() => Way::Stays,
+        (true, false) => Way::Loops,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mail_goes_on_until_a_queue_keeps_it() {
+        let config =
+            "a b c d".split(' ').map(|name| format!("<virtual-mta {name}>\n</virtual-mta>\n"));
+        let pools = [("pool", "a b"), ("heavy", "b b c")].map(|(name, members)| {
+            let members = members.split(' ').map(|member| format!("virtual-mta {member}\n"));
+            let members: String = members.collect();
+            format!("<virtual-mta-pool {name}>\n{members}</virtual-mta-pool>\n")
+        });
+        let text: String = config.chain(pools).collect();
+        let config = Config::from_text(&text).unwrap();
+        let leads = |names: &str| Way::Leads(names.split(' ').map(str::to_owned).collect());
+        for (rules, expected) in [
+            ("", Way::Stays),
+            ("a=b", leads("b")),
+            ("a=b b=c c=d", leads("d")),
+            ("a=a", Way::Stays),
+            ("a=b b=a", Way::Loops),
+            ("a=b b=c c=b", Way::Loops),
+            ("a=b b=b", leads("b")),
+            ("a=heavy", leads("b b c")),
+            ("a=heavy b=d", leads("c d")),
+            // One of the pool that is not in back-off mode takes over; all of them stay.
+            ("a=pool", leads("b")),
+            ("a=pool b=pool", Way::Stays),
+            ("a=c c=pool b=pool", leads("b")),
+        ] {
+            let next = |queue: &QueueName| {
+                let mut rules = rules.split(' ').filter_map(|rule| rule.split_once('='));
+                rules.find(|(from, _)| *from == queue.vmta).map(|(_, to)| to.to_owned())
+            };
+            let start = QueueName { domain: "x.example".to_owned(), vmta: "a".to_owned() };
+            assert_eq!(way(&config, &start, next), expected, "{rules}");
+        }
+    }
+}

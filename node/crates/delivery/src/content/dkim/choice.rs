@@ -1,0 +1,157 @@
+//! Who signs a message: the identity that the settings or the message itself name, and the key that
+//! fits it.
+
+use std::sync::Arc;
+
+use convoy_config::model::domain_keys::Fit;
+use convoy_config::settings::{Identity, SignatureSettings};
+use convoy_mailauth::dkim::{self, Key};
+use convoy_message::address::Address;
+use convoy_message::headers::Headers;
+use convoy_message::{DkimWishes, KeyText};
+use convoy_tls::cert::key::mail_key_in;
+
+use super::{Letter, Unsigned};
+
+/// Who signs.
+#[derive(Debug)]
+pub(super) struct Choice {
+    pub(super) key: Arc<Key>,
+    pub(super) selector: String,
+    pub(super) domain: String,
+    pub(super) identity: Option<String>,
+    pub(super) query_method: Option<String>,
+}
+
+/// On whose behalf: a local part, which may be empty, and a domain.
+#[derive(Clone, Debug)]
+struct Who {
+    local: String,
+    domain: String,
+    /// A key of a domain above does not sign.
+    is_strict: bool,
+}
+
+/// Chooses for the signatures of one message.
+pub(super) struct Chooser<'a> {
+    letter: &'a Letter<'a>,
+    headers: &'a Headers<'a>,
+    author: Option<Address>,
+    /// The key of the signature before.
+    taken: Option<Arc<Key>>,
+}
+
+impl<'a> Chooser<'a> {
+    pub(super) fn new(letter: &'a Letter<'a>, headers: &'a Headers<'a>) -> Self {
+        Self { letter, headers, author: dkim::author(headers), taken: None }
+    }
+
+    /// What the message wishes is about its first signature; the second one is the operator's.
+    pub(super) fn choose(
+        &mut self,
+        settings: &SignatureSettings,
+        is_first: bool,
+    ) -> Result<Choice, Unsigned> {
+        let wishes = self.letter.stored.envelope.dkim.as_deref().filter(|_| is_first);
+        let wishes = wishes.cloned().unwrap_or_default();
+        let who = match &wishes.identity {
+            Some(identity) => Some(Who::parse(identity)),
+            None => self.who(&settings.identity),
+        };
+        let mut choice = match &wishes.key {
+            Some(key) => own_key(key, &wishes, who.as_ref()),
+            None => self.fitting(&wishes, who.as_ref()),
+        };
+        if let (Err(_), Some(fallback)) = (&choice, &settings.identity_fallback)
+            && let Some(who) = self.who(fallback)
+        {
+            choice = self.fitting(&DkimWishes::default(), Some(&who));
+        }
+        let mut choice = choice?;
+        choice.query_method = wishes.query_method.or_else(|| settings.query_method.clone());
+        self.taken = Some(Arc::clone(&choice.key));
+        Ok(choice)
+    }
+
+    fn who(&self, identity: &Identity) -> Option<Who> {
+        match identity {
+            Identity::Fixed { local, domain } => {
+                Some(Who { local: local.clone(), domain: domain.clone(), is_strict: false })
+            }
+            Identity::Author => self.author.as_ref().map(Who::of),
+            Identity::StrictFrom => {
+                let from = dkim::writer(self.headers)?;
+                Some(Who { is_strict: true, ..Who::of(&from) })
+            }
+        }
+    }
+
+    /// The first key that fits; of a second signature, one that says something new.
+    fn fitting(&self, wishes: &DkimWishes, who: Option<&Who>) -> Result<Choice, Unsigned> {
+        let domain = wishes.domain.as_ref().map(|domain| domain.to_ascii_lowercase());
+        let domain = domain.or_else(|| who.map(|who| who.domain.clone()));
+        let domain = domain.filter(|domain| is_name(domain)).ok_or(Unsigned::NoAuthor)?;
+        let config = self.letter.config;
+        let fits = match &wishes.key_list {
+            Some(list) => config.domain_keys.fitting_in(list, &domain),
+            None => config.domain_keys.fitting(self.letter.vmta, &domain),
+        };
+        let is_strict = who.is_some_and(|who| who.is_strict);
+        let wanted = |fit: &Fit<'_>| {
+            let selector = wishes.selector.as_ref();
+            selector.is_none_or(|selector| selector.eq_ignore_ascii_case(&fit.key.selector))
+                && (!is_strict || fit.domain == domain)
+        };
+        let mut fits = fits.into_iter().filter(wanted).filter_map(|fit| {
+            let key = config.signing_keys.get(&fit.key.file.path)?;
+            Some((fit, key))
+        });
+        let first = fits.next().ok_or_else(|| Unsigned::NoKey(domain.clone()))?;
+        let again = self.taken.as_ref().filter(|taken| Arc::ptr_eq(taken, first.1));
+        let other = again.and_then(|taken| fits.find(|f| f.1.algorithm() != taken.algorithm()));
+        let (fit, key) = other.unwrap_or(first);
+        Ok(choice(Arc::clone(key), fit.key.selector.clone(), fit.domain, who))
+    }
+}
+
+/// The key that the message brings along.
+fn own_key(key: &KeyText, wishes: &DkimWishes, who: Option<&Who>) -> Result<Choice, Unsigned> {
+    let KeyText(text) = key;
+    let key = mail_key_in(text.as_bytes(), None);
+    let key = key.map_err(|fault| Unsigned::BadKey(fault.to_string()))?;
+    let selector = wishes.selector.clone().filter(|selector| is_name(selector));
+    let selector = selector.ok_or_else(|| Unsigned::BadKey("no selector is given".to_owned()))?;
+    let domain = wishes.domain.clone().or_else(|| who.map(|who| who.domain.clone()));
+    let domain = domain.filter(|domain| is_name(domain)).ok_or(Unsigned::NoAuthor)?;
+    Ok(choice(Arc::new(key), selector, domain, who))
+}
+
+/// Names that a message gives stand in its signature: they can be nothing else.
+fn is_name(text: &str) -> bool {
+    let letter = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    !text.is_empty() && text.len() <= 253 && text.bytes().all(letter)
+}
+
+/// An identity must belong to the domain that signs (RFC 6376 3.5).
+fn choice(key: Arc<Key>, selector: String, domain: String, who: Option<&Who>) -> Choice {
+    let belongs = |who: &&Who| {
+        let above = who.domain.strip_suffix(domain.as_str());
+        above.is_some_and(|above| above.is_empty() || above.ends_with('.'))
+    };
+    let identity = who.filter(belongs).map(|who| format!("{}@{}", who.local, who.domain));
+    Choice { key, selector, domain, identity, query_method: None }
+}
+
+impl Who {
+    fn of(address: &Address) -> Self {
+        let (local, domain) = (address.standard_local().into_owned(), address.domain_key());
+        Self { local, domain, is_strict: false }
+    }
+
+    /// `local@domain`, `@domain` or `domain`.
+    fn parse(text: &str) -> Self {
+        let (local, domain) = text.rsplit_once('@').unwrap_or(("", text));
+        let (local, domain) = (local.to_owned(), domain.to_ascii_lowercase());
+        Self { local, domain, is_strict: false }
+    }
+}

@@ -1,0 +1,53 @@
+//! Hashes of bodies that were signed lately.
+
+use std::collections::HashMap;
+
+use convoy_base::id::Locator;
+use convoy_mailauth::dkim::{BodyHash, Canon};
+
+/// Hashes in each half.
+const HALF: usize = 8_192;
+
+/// A message, and the form in which its body was read.
+type Key = (Locator, Canon);
+
+/// Two halves of hashes: when the newer one is full, it takes the place of the older one.
+#[derive(Debug, Default)]
+pub(super) struct Hashes {
+    newer: HashMap<Key, BodyHash>,
+    older: HashMap<Key, BodyHash>,
+}
+
+impl Hashes {
+    pub(super) fn get(&self, key: &Key) -> Option<BodyHash> {
+        self.newer.get(key).or_else(|| self.older.get(key)).copied()
+    }
+
+    pub(super) fn put(&mut self, key: Key, hash: BodyHash) {
+        if self.newer.len() >= HALF {
+            self.older = std::mem::take(&mut self.newer);
+        }
+        self.newer.insert(key, hash);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_base::id::GroupId;
+
+    use super::*;
+
+    #[test]
+    fn the_latest_are_kept_and_their_number_is_bounded() {
+        let mut hashes = Hashes::default();
+        let key = |index| (Locator { group: GroupId(2), index, slot: 0 }, Canon::Relaxed);
+        let hash = |length_bytes| BodyHash { hash: [0; 32], length_bytes };
+        for index in 0..3 * HALF as u64 {
+            hashes.put(key(index), hash(index));
+            assert_eq!(hashes.get(&key(index)), Some(hash(index)));
+            assert!(hashes.get(&key(index.saturating_sub(10))).is_some());
+        }
+        assert_eq!(hashes.get(&key(0)), None);
+        assert!(hashes.newer.len() + hashes.older.len() <= 2 * HALF);
+    }
+}

@@ -1,0 +1,160 @@
+use std::path::Path;
+
+use convoy_base::id::Locator;
+use convoy_tls::cert::dkim_keys;
+use convoy_tlsrpt::{Report, mail};
+
+use super::*;
+use crate::testing::{GROUP, Message};
+
+/// A configuration with a key for `mta.example` and these lines for all domains.
+fn config(directory: &Path, lines: &str) -> Config {
+    let path = directory.join("key.pem").display().to_string();
+    let mut openssl = std::process::Command::new("openssl");
+    let made = openssl.args(["genrsa", "-out", &path, "2048"]).output();
+    assert!(made.expect("this test needs the program openssl").status.success());
+    with_key(&path, lines)
+}
+
+/// The same with a key that is there.
+fn with_key(path: &str, lines: &str) -> Config {
+    let text = format!("domain-key s1,mta.example,{path}\n<domain *>\n{lines}</domain>\n");
+    let mut config = Config::from_text(&text).unwrap();
+    let (keys, said) = dkim_keys::load(&config);
+    assert!(said.is_empty(), "{said:?}");
+    config.signing_keys = keys;
+    config
+}
+
+/// Signs a message that stands at `index`.
+async fn sign(signer: &Signer, config: &Config, index: u64, text: &[u8], at: u64) -> Signatures {
+    sign_sent(signer, config, index, (text, None), at).await
+}
+
+/// The same for one that is sent with another header section.
+async fn sign_sent(
+    signer: &Signer,
+    config: &Config,
+    index: u64,
+    (text, section): (&[u8], Option<&Section>),
+    at: u64,
+) -> Signatures {
+    let locator = Locator { group: GROUP, index, slot: 0 };
+    let stored = Message::default().stored(locator, Timestamp(at));
+    let letter = Letter {
+        config,
+        settings: &config.queue("x.example", "v1"),
+        vmta: "v1",
+        stored: &stored,
+        message: &Bytes::copy_from_slice(text),
+        section,
+        now: Timestamp(at),
+    };
+    signer.sign(&letter).await
+}
+
+fn tag(fields: &str, name: &str) -> Option<String> {
+    let plain: String = fields.split_once(':')?.1.split_whitespace().collect();
+    let value = |tag: &str| Some(tag.split_once('=').filter(|(n, _)| *n == name)?.1.to_owned());
+    plain.split(';').find_map(value)
+}
+
+#[tokio::test]
+async fn each_attempt_signs_anew_and_reads_the_body_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = config(directory.path(), "dkim-sign yes\ndkim-add-timestamp yes\n");
+    let signer = Signer::default();
+    let text = b"From: a@mta.example\r\n\r\nhello\r\n";
+    let first = sign(&signer, &config, 1, text, 5_000).await.fields;
+    // Nobody changes a stored body: that this one is not read again shows by its hash.
+    let other = b"From: a@mta.example\r\n\r\nolleh\r\n";
+    let second = sign(&signer, &config, 1, other, 9_000).await.fields;
+    let third = sign(&signer, &config, 2, other, 9_000).await.fields;
+    let times = [&first, &second, &third].map(|fields| tag(fields, "t").unwrap());
+    assert_eq!(times, ["5", "9", "9"]);
+    let hashes = [&first, &second, &third].map(|fields| tag(fields, "bh").unwrap());
+    assert!(hashes[0] == hashes[1] && hashes[1] != hashes[2], "{hashes:?}");
+    assert_eq!(signer.counts(), (3, 0));
+}
+
+#[tokio::test]
+async fn what_is_signed_is_what_is_sent() {
+    let directory = tempfile::tempdir().unwrap();
+    let always = config(directory.path(), "dkim-sign yes\n");
+    let key = directory.path().join("key.pem").display().to_string();
+    let asked = with_key(&key, "dkim-sign if-x-dkim-options-present\n");
+    let signer = Signer::default();
+    let stored = b"X-DKIM-Options: s=s1\r\nFrom: a@b.example\r\nSubject: x\r\n\r\nhello\r\n";
+    let sent = b"From: a@mta.example\r\n\r\nhello\r\n";
+    let section =
+        Section { text: Bytes::copy_from_slice(&sent[..sent.len() - 7]), rest: stored.len() - 7 };
+    let signed = sign_sent(&signer, &asked, 1, (stored, Some(&section)), 0).await.fields;
+    assert_eq!(signed, sign(&signer, &always, 2, sent, 0).await.fields);
+    assert_eq!(tag(&signed, "d").as_deref(), Some("mta.example"));
+
+    let broken = b"From: a@mta.example\r\nno field\r\n";
+    let section = Section { text: Bytes::from_static(b"From: a@mta.example\r\n"), rest: 21 };
+    let unsigned = sign_sent(&signer, &always, 3, (broken, Some(&section)), 0).await;
+    assert_eq!(unsigned.fields, "", "{:?}", unsigned.lines);
+}
+
+#[tokio::test]
+async fn what_is_not_signed_is_counted_and_told() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = config(directory.path(), "dkim-sign yes\n");
+    let signer = Signer::default();
+    for (text, reason) in [
+        (&b"From: a@b.example\r\n\r\n"[..], "no domain-key fits b.example"),
+        (b"From: nobody\r\n\r\n", "neither Sender nor From has an address with a domain"),
+        (b"From: a@[192.0.2.1]\r\n\r\n", "neither Sender nor From has an address with a domain"),
+        (b"Sender: a@mta.example\r\n\r\n", "the message has no From field"),
+    ] {
+        let signatures = sign(&signer, &config, 1, text, 0).await;
+        assert_eq!(signatures.fields, "");
+        assert_eq!(signatures.lines, [format!("dkim:not signed: {reason}")]);
+    }
+    assert_eq!(signer.counts(), (0, 4));
+}
+
+#[tokio::test]
+async fn a_strict_author_has_a_key_of_its_very_domain() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = config(directory.path(), "dkim-sign yes\ndkim-identity strict-from\n");
+    let signer = Signer::default();
+    for (text, domain) in [
+        (&b"Sender: a@x.example\r\nFrom: a@mta.example\r\n\r\n"[..], Some("mta.example")),
+        (b"Sender: a@mta.example\r\nFrom: a@x.example\r\n\r\n", None),
+        (b"From: a@news.mta.example\r\n\r\n", None),
+    ] {
+        let signatures = sign(&signer, &config, 1, text, 0).await;
+        let signing = tag(&signatures.fields, "d");
+        assert_eq!(signing.as_deref(), domain, "{:?}", signatures.lines);
+    }
+}
+
+#[tokio::test]
+async fn tls_reports_are_signed_wholly_even_where_nothing_else_is() {
+    let report = Report { id: "1@mta.example".to_owned(), ..Report::default() };
+    let text = mail::compose(&mail::Letter {
+        report: &report,
+        domain: "x.example",
+        submitter: "mta.example",
+        from: "postmaster@mta.example",
+        to: "reports@x.example",
+        date: "Thu, 1 Jan 2026 00:00:00 +0000",
+        start: 0,
+        end: 1,
+    });
+    let directory = tempfile::tempdir().unwrap();
+    let config = config(directory.path(), "dkim-add-body-limit yes\n");
+    let signer = Signer::default();
+    let signatures = sign(&signer, &config, 1, &text, 0).await;
+    assert_eq!(tag(&signatures.fields, "d").as_deref(), Some("mta.example"));
+    assert_eq!(tag(&signatures.fields, "l"), None);
+    let covered = tag(&signatures.fields, "h").unwrap();
+    for field in ["TLS-Report-Domain", "TLS-Report-Submitter", "From", "Subject"] {
+        assert!(covered.split(':').any(|name| name == field), "{covered}");
+    }
+    let other = sign(&signer, &config, 2, b"From: a@mta.example\r\n\r\n", 0).await;
+    assert_eq!(other.fields, "");
+}

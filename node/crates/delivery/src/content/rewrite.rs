@@ -1,0 +1,241 @@
+//! What of a message is other on its way out than in the queue: the sender and the author that its
+//! virtual MTA gives it, the name of that, the header lines that it adds, the date, and the fields that
+//! the domain it goes to is not to see.
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_config::{Config, DomainSettings};
+use convoy_message::address::ReversePath;
+use convoy_message::headers::Headers;
+use convoy_message::{Envelope, Origin, from_field, received};
+
+/// The field with the name of the virtual MTA (`add-x-virtual-mta-header`).
+const VMTA_FIELD: &str = "X-Virtual-MTA";
+const DATE_FIELD: &str = "Date";
+/// Fields that tell the way of a message so far. They stay together, on top.
+const TRACE_FIELDS: [&str; 4] =
+    ["Received", "Return-Path", "Authentication-Results", "Received-SPF"];
+
+/// A header section in the place of the stored one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Section {
+    /// Whole lines, with the blank one if the message has one.
+    pub(crate) text: Bytes,
+    /// Where in the stored message the rest begins.
+    pub(crate) rest: usize,
+}
+
+/// Gives a message the sender that the virtual MTA wants it to have. From then on nobody sees another:
+/// neither the receiving server nor who reads rows and gets notices. What this server writes itself
+/// keeps its own.
+pub(crate) fn readdress(config: &Config, vmta: &str, envelope: &mut Envelope) {
+    if envelope.origin == Origin::Internal || config.rewrite_lists.is_empty() {
+        return;
+    }
+    let new = config.sender_by(vmta, &envelope.sender.to_string());
+    // What makes a path too long is left alone.
+    if let Some(new) = new.and_then(|new| ReversePath::parse(&new).ok()) {
+        envelope.sender = new;
+    }
+}
+
+/// The header section as it is to be sent at `now`, if that is not the stored one.
+pub(crate) fn section(
+    config: &Config,
+    settings: &DomainSettings,
+    vmta: &str,
+    envelope: &Envelope,
+    message: &[u8],
+    now: Timestamp,
+) -> Option<Section> {
+    let is_own = envelope.origin == Origin::Internal;
+    let list = config.rewriting_by(vmta).filter(|list| list.has_authors() && !is_own);
+    let included = config.included_headers(vmta).filter(|_| !is_own);
+    let adds = included.is_some() || envelope.names_vmta || envelope.dated_when_sent;
+    if settings.remove_headers.is_empty() && list.is_none() && !adds {
+        return None;
+    }
+    let headers = Headers::parse(message);
+    let removed: Vec<&str> = settings.remove_headers.iter().map(String::as_str).collect();
+    let mut text = headers.without(&removed);
+    let new = list.and_then(|list| {
+        from_field::with_domains(&Headers::parse(&text), |domain| list.author_domain(domain))
+    });
+    let may_add = |field: &str| {
+        !removed.iter().any(|name| name.eq_ignore_ascii_case(field)) && headers.count(field) == 0
+    };
+    let mut last = String::new();
+    if envelope.dated_when_sent && may_add(DATE_FIELD) {
+        last = format!("{DATE_FIELD}: {}\r\n", received::date(now));
+    }
+    if envelope.names_vmta && may_add(VMTA_FIELD) {
+        last.push_str(&format!("{VMTA_FIELD}: {vmta}\r\n"));
+    }
+    let adds = included.is_some() || !last.is_empty();
+    if new.is_none() && text.len() == headers.section().len() && !adds {
+        return None;
+    }
+    text = new.unwrap_or(text);
+    if !text.is_empty() && !text.ends_with(b"\r\n") {
+        text.extend_from_slice(b"\r\n");
+    }
+    let rest = headers.body_offset();
+    let blank_line = &message[headers.section().len()..rest];
+    // What was all body stays so.
+    let was_body = text.is_empty() && blank_line.is_empty();
+    if let Some(included) = included {
+        let at = behind_trace(&text);
+        drop(text.splice(at..at, included.bytes()));
+    }
+    text.extend_from_slice(last.as_bytes());
+    text.extend_from_slice(if was_body && adds { &b"\r\n"[..] } else { blank_line });
+    Some(Section { text: text.into(), rest })
+}
+
+/// Where the trace fields end that a header section begins with.
+fn behind_trace(section: &[u8]) -> usize {
+    let headers = Headers::parse(section);
+    let is_trace = |(field, name_end): &(&[u8], usize)| {
+        let name = field[..*name_end].trim_ascii_end();
+        TRACE_FIELDS.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
+    };
+    headers.fields().take_while(is_trace).map(|(field, _)| field.len()).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use convoy_base::id::{DEFAULT_VMTA, Locator};
+    use convoy_config::load;
+    use convoy_config::source::MemoryFiles;
+    use convoy_message::received;
+
+    use super::*;
+    use crate::testing::{GROUP, Message};
+
+    const CONFIG: &str = "<rewrite-list brand>\nmail-from *@a.example *@b.example\n\
+        from-domain a.example b.example\n</rewrite-list>\n\
+        <virtual-mta v>\nrewrite-list brand\n</virtual-mta>\n<virtual-mta w>\n</virtual-mta>\n\
+        <domain *>\nremove-header X-Secret, Subject\n</domain>\n\
+        <domain y.x.example>\nremove-header \"\"\n</domain>\n";
+
+    fn envelope(from: &str, origin: Origin) -> Envelope {
+        let message = Message { from, ..Message::default() };
+        let stored = message.stored(Locator { group: GROUP, index: 1, slot: 0 }, Timestamp(0));
+        Envelope { origin, ..stored.envelope }
+    }
+
+    #[test]
+    fn a_virtual_mta_gives_senders_to_the_mail_of_others() {
+        let config = Config::from_text(CONFIG).unwrap();
+        let pickup = || Origin::Pickup { host: "h".to_owned() };
+        for (vmta, from, origin, expected) in [
+            ("v", "n@a.example", pickup(), "n@b.example"),
+            ("v", "", pickup(), ""),
+            ("w", "n@a.example", pickup(), "n@a.example"),
+            ("gone", "n@a.example", pickup(), "n@a.example"),
+            ("v", "n@a.example", Origin::Internal, "n@a.example"),
+        ] {
+            let mut envelope = envelope(from, origin);
+            readdress(&config, vmta, &mut envelope);
+            assert_eq!(envelope.sender.to_string(), expected, "{vmta} {from}");
+        }
+        let long = format!("{}@a.example", "n".repeat(242));
+        let config = CONFIG.replace("b.example", "much-longer.example");
+        let mut envelope = envelope(&long, pickup());
+        readdress(&Config::from_text(&config).unwrap(), "v", &mut envelope);
+        assert_eq!(envelope.sender.to_string(), long, "no server would take the other one");
+    }
+
+    #[test]
+    fn a_message_tells_which_virtual_mta_sends_it() {
+        let config = Config::from_text(&CONFIG.replace("Subject", "X-Virtual-Mta")).unwrap();
+        let check = |domain: &str, message: &str, expected: Option<&str>| {
+            let settings = config.queue(domain, "w");
+            let envelope = envelope("n@a.example", Origin::Pickup { host: "h".to_owned() });
+            let envelope = Envelope { names_vmta: true, ..envelope };
+            let now = Timestamp(0);
+            let found = section(&config, &settings, "w", &envelope, message.as_bytes(), now);
+            let sent = found.map(|section| {
+                let head = String::from_utf8(section.text.to_vec()).unwrap();
+                head + &message[section.rest..]
+            });
+            assert_eq!(sent.as_deref(), expected, "{domain} {message:?}");
+        };
+        check("y.x.example", "To: a\r\n\r\nb", Some("To: a\r\nX-Virtual-MTA: w\r\n\r\nb"));
+        check("y.x.example", "x-virtual-mta: v\r\n\r\nb", None);
+        check("y.x.example", "b\r\n", Some("X-Virtual-MTA: w\r\n\r\nb\r\n"));
+        check("y.x.example", "\r\nb", Some("X-Virtual-MTA: w\r\n\r\nb"));
+        check("x.example", "To: a\r\n\r\nb", None);
+        check("x.example", "X-Virtual-MTA: v\r\n\r\nb", Some("\r\nb"));
+    }
+
+    #[test]
+    fn a_virtual_mta_adds_header_lines_behind_the_trace_and_dates_come_last() {
+        let files = MemoryFiles::default()
+            .with(
+                "config",
+                "include-headers-from all\n<virtual-mta v>\n\
+                include-headers-from own\n</virtual-mta>\n",
+            )
+            .with("all", "X-All: 1\n\n")
+            .with("own", "X-Own: 2\r\n and more\r\n");
+        let config = load(Path::new("config"), &files).config.unwrap();
+        let date = format!("Date: {}\r\n", received::date(Timestamp(0)));
+        let check = |vmta: &str, dated_when_sent, message: &str, expected: Option<&str>| {
+            let settings = config.queue("x.example", vmta);
+            let envelope = envelope("n@a.example", Origin::Pickup { host: "h".to_owned() });
+            let envelope = Envelope { dated_when_sent, ..envelope };
+            let now = Timestamp(0);
+            let found = section(&config, &settings, vmta, &envelope, message.as_bytes(), now);
+            let sent = found.map(|section| {
+                let head = String::from_utf8(section.text.to_vec()).unwrap();
+                (head + &message[section.rest..]).replace(&date, "<date>")
+            });
+            assert_eq!(sent.as_deref(), expected, "{vmta} {message:?}");
+        };
+        let (trace, rest) = ("Received: a\r\n b\r\nreceived : c\r\n", "To: a\r\nReceived: d\r\n");
+        let both = "X-All: 1\r\nX-Own: 2\r\n and more\r\n";
+        let message = format!("{trace}{rest}\r\nbody");
+        check("v", false, &message, Some(&format!("{trace}{both}{rest}\r\nbody")));
+        let dated = format!("{trace}X-All: 1\r\n{rest}<date>\r\nbody");
+        check(DEFAULT_VMTA, true, &message, Some(&dated));
+        check("v", true, "body\r\n", Some(&format!("{both}<date>\r\nbody\r\n")));
+        check("v", true, "Date: x\r\n\r\n", Some(&format!("{both}Date: x\r\n\r\n")));
+        let notice = envelope("", Origin::Internal);
+        let settings = config.queue("x.example", "v");
+        assert_eq!(section(&config, &settings, "v", &notice, b"To: a\r\n", Timestamp(0)), None);
+    }
+
+    #[test]
+    fn fields_that_a_domain_is_not_to_see_are_left_out() {
+        let config = Config::from_text(CONFIG).unwrap();
+        let check = |domain: &str, vmta: &str, message: &str, expected: Option<&str>| {
+            let settings = config.queue(domain, vmta);
+            let envelope = envelope("n@a.example", Origin::Pickup { host: "h".to_owned() });
+            let now = Timestamp(0);
+            let found = section(&config, &settings, vmta, &envelope, message.as_bytes(), now);
+            let sent = found.map(|section| {
+                let head = String::from_utf8(section.text.to_vec()).unwrap();
+                head + &message[section.rest..]
+            });
+            assert_eq!(sent.as_deref(), expected, "{domain} {vmta} {message:?}");
+        };
+        let message = "From: n@a.example\r\nx-secret: 1\r\n 2\r\n\r\n.b";
+        check("x.example", "w", message, Some("From: n@a.example\r\n\r\n.b"));
+        check("x.example", "v", message, Some("From: n@b.example\r\n\r\n.b"));
+        check(
+            "y.x.example",
+            "v",
+            message,
+            Some("From: n@b.example\r\nx-secret: 1\r\n 2\r\n\r\n.b"),
+        );
+        check("y.x.example", "w", message, None);
+        check("x.example", "v", "From: n@c.example\r\n\r\nSubject: x", None);
+        // Without a blank line, with nothing left, and cut.
+        check("x.example", "w", "X-Secret: 1\r\nno field\r\n", Some("no field\r\n"));
+        check("x.example", "w", "X-Secret: 1\r\n\r\n", Some("\r\n"));
+        check("x.example", "w", "X-Secret: 1\r\nTo: a", Some("To: a\r\n"));
+    }
+}

@@ -1,0 +1,112 @@
+//! What is done to a queue as a whole: it bounces, or its mail goes on in others.
+
+use std::sync::Arc;
+
+use actix::{ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
+use convoy_base::clock::{Timestamp, monotonic};
+use convoy_state::activity::EventKind;
+
+use super::{Destination, PAUSE, Reach};
+use crate::bulk::delay_dsn::Late;
+use crate::bulk::no_source_ip::Strand;
+use crate::bulk::scan::{Sweep, Swept};
+use crate::outcome::classify::QueueFailure;
+use crate::outcome::record::Path;
+
+impl Destination {
+    /// Bounces what the failure decides, and what has waited too long; tells of what waits on.
+    pub(super) fn sweep(
+        &mut self,
+        failure: &QueueFailure,
+        path: Box<Path>,
+        ctx: &mut Context<Self>,
+    ) {
+        self.ready.clear();
+        self.feed.rewind();
+        self.sweeping = true;
+        let (bounces_all, is_ordered) = (failure.bounces_all(), failure.is_ordered());
+        let sweep = Sweep::after(
+            failure,
+            Arc::clone(&self.env),
+            Arc::clone(&self.config),
+            Arc::clone(&self.settings),
+            self.queue.clone(),
+            path,
+        );
+        let strand = match failure {
+            QueueFailure::NoSource(outcome) => {
+                Some(Strand::new(&self.env, &self.queue, outcome.clone()))
+            }
+            QueueFailure::Retry(_)
+            | QueueFailure::RetryDns(_)
+            | QueueFailure::Defer(_)
+            | QueueFailure::BounceQueue(_)
+            | QueueFailure::Bounce { .. } => None,
+        };
+        let late = Late {
+            env: Arc::clone(&self.env),
+            config: Arc::clone(&self.config),
+            settings: Arc::clone(&self.settings),
+            queue: self.queue.clone(),
+            outcome: failure.while_waiting(),
+            wait: self.reach.until().unwrap_or_default().since(Timestamp::now()),
+        };
+        let groups = self.feed.groups();
+        let decides = matches!(failure, QueueFailure::Bounce { .. } | QueueFailure::BounceQueue(_));
+        let is_due = decides || self.sweep_hold.is_none_or(|hold| hold <= monotonic());
+        let running = async move {
+            let swept = if is_due { sweep.run(groups.clone()).await } else { Swept::default() };
+            if !bounces_all {
+                late.run(groups).await;
+            }
+            if let Some(strand) = strand {
+                strand.run().await;
+            }
+            swept
+        };
+        ctx.spawn(running.into_actor(self).map(move |swept, this, ctx| {
+            this.sweeping = false;
+            this.sweep_hold = this.sweep_hold.max(Some(monotonic() + swept.pause));
+            if bounces_all && (swept.done > 0 || is_ordered) {
+                // Each new message finds out for itself.
+                this.reach = Reach::Probing;
+                this.failures = 0;
+            }
+            this.pump(ctx);
+        }));
+    }
+
+    /// Moves all mail to where it goes on, what waits for a later time included.
+    pub(super) fn reroute(&mut self, ctx: &mut Context<Self>) {
+        if !std::mem::take(&mut self.must_move) && self.ready.is_empty() {
+            return;
+        }
+        let sweep = Sweep::to(
+            self.goals.clone(),
+            Arc::clone(&self.env),
+            Arc::clone(&self.config),
+            Arc::clone(&self.settings),
+            self.queue.clone(),
+        );
+        self.move_all(sweep, format!("by {}", self.goals.join(", ")), ctx);
+    }
+
+    /// `how` tells operators where the mail goes on.
+    pub(super) fn move_all(&mut self, sweep: Sweep, how: String, ctx: &mut Context<Self>) {
+        self.ready.clear();
+        self.feed.rewind();
+        self.env.stranded.free(&self.queue);
+        self.sweeping = true;
+        let moving = sweep.run(self.feed.groups()).into_actor(self);
+        ctx.spawn(moving.map(move |Swept { done: moved, .. }, this, ctx| {
+            this.sweeping = false;
+            if moved == 0 {
+                this.read_hold = Some(monotonic() + PAUSE);
+            } else {
+                let text = format!("{moved} messages go on {how}");
+                this.env.board.event(&this.queue, EventKind::Mode, Timestamp::now(), &text);
+            }
+            this.pump(ctx);
+        }));
+    }
+}

@@ -1,0 +1,96 @@
+//! How work comes to a destination: in pages of its queue, or told one by one when there is little.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use actix::{ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
+use convoy_base::clock::{Timestamp, monotonic};
+use convoy_base::id::{GroupId, QueueName};
+use convoy_state::model::Arrivals;
+use futures_util::future::join_all;
+
+use super::cursor::{Page, Request};
+use super::{Destination, PAUSE, READY_LOW};
+use crate::context::Environment;
+
+/// With so many batches ready, new recipients stay in the queue until they are read.
+const READY_HIGH: usize = 128;
+
+impl Destination {
+    /// Makes recipients ready that have just come, without reading the queue: most mail finds nothing
+    /// before it. False when they have to be read like all others.
+    pub(super) fn take_in(&mut self, group: GroupId, arrivals: &Arrivals) -> bool {
+        let is_free = !self.reading && self.ready.len() < READY_HIGH && self.may_work();
+        // How large a message is, is found out after it was read.
+        if !is_free || self.limits.weighs || !self.goals.is_empty() {
+            return false;
+        }
+        let taken = self.feed.arrive(group, arrivals, Timestamp::now(), self.limits.step);
+        let is_taken = taken.is_some();
+        self.ready.extend(taken.into_iter().flatten());
+        is_taken
+    }
+
+    /// Has rows read again, a while later, that others held when they were read: whoever moves mail into
+    /// this queue lets it go in a moment, and tells nobody.
+    pub(super) fn look_again(&mut self) {
+        let now = monotonic();
+        if self.again_at.is_some_and(|at| at <= now) {
+            self.again_at = None;
+            self.feed.look_again();
+        } else if self.again_at.is_none() && self.feed.is_held_elsewhere() {
+            self.again_at = Some(now + PAUSE);
+        }
+    }
+
+    /// Reads pages while few batches are ready.
+    pub(super) fn read(&mut self, ctx: &mut Context<Self>) {
+        let held = self.read_hold.is_some_and(|hold| hold > monotonic());
+        if self.reading || held || self.ready.len() >= READY_LOW {
+            return;
+        }
+        let in_work = self.ready.iter().map(|batch| batch.claim.recipients.len()).sum::<usize>()
+            + self.slots.recipients();
+        let now = Timestamp::now();
+        let requests = self.feed.requests(now, in_work);
+        if requests.is_empty() {
+            return;
+        }
+        self.reading = true;
+        let pages = pages(Arc::clone(&self.env), self.queue.clone(), requests, now);
+        ctx.spawn(pages.into_actor(self).map(|pages, this, ctx| {
+            this.reading = false;
+            let before = this.ready.len();
+            for page in pages {
+                this.ready.extend(this.feed.take(&page, this.limits.step));
+            }
+            if this.limits.weighs {
+                let new = this.ready.split_off(before);
+                this.weigh(new, ctx);
+            }
+            this.pump(ctx);
+        }));
+    }
+}
+
+/// Reads what was asked for.
+async fn pages(
+    env: Arc<Environment>,
+    queue: QueueName,
+    requests: Vec<Request>,
+    now: Timestamp,
+) -> Vec<Page> {
+    let terms: BTreeMap<GroupId, u64> = env.work.led().into_iter().collect();
+    let read = |request: Request| {
+        let (env, queue, term) = (&env, queue.clone(), terms.get(&request.group).copied());
+        async move {
+            let Request { group, from, limit } = request;
+            if term.is_none() {
+                return Page { request, term, rows: Vec::new(), later: None };
+            }
+            let (rows, later) = env.work.due_page(group, queue, from, now, limit).await;
+            Page { request, term, rows, later }
+        }
+    };
+    join_all(requests.into_iter().map(read)).await
+}

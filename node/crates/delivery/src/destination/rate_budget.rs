@@ -1,0 +1,99 @@
+//! What rates allow a queue to send now: recipients, and bytes where volume has a limit.
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use actix::{ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
+use convoy_base::clock::Instant;
+use convoy_base::id::Locator;
+
+use super::Destination;
+use super::cursor::Batch;
+use crate::context::Environment;
+use crate::limits::{LOOK_AGAIN, OfSources};
+
+impl Destination {
+    /// Counts a message that goes now, unless a rate is against it. Else when that may change.
+    pub(super) fn may_send(
+        &self,
+        batch: &mut Batch,
+        source: Option<IpAddr>,
+        now: Instant,
+    ) -> Result<(), Instant> {
+        let count = u32::try_from(batch.claim.recipients.len()).unwrap_or(u32::MAX);
+        let of_sources = OfSources::new(&self.settings, &self.queue);
+        if self.limits.weighs {
+            let of_source = source.map(|source| of_sources.volumes(source)).unwrap_or_default();
+            let bounds = self.limits.volumes.iter().cloned().chain(of_source).collect();
+            batch.volumes.extend(self.env.limits.charge(bounds, batch.size_bytes, now)?);
+        }
+        let of_source = source.map(|source| of_sources.messages(source)).unwrap_or_default();
+        let spent = if of_source.is_empty() {
+            self.env.limits.spend(&self.limits.messages, count, now)
+        } else {
+            let all: Vec<_> = self.limits.messages.iter().cloned().chain(of_source).collect();
+            self.env.limits.spend(&all, count, now)
+        };
+        if spent.is_err() {
+            batch.volumes.clear();
+        }
+        spent
+    }
+
+    /// Is a rate against another connection, or against a message to send over it? Then no place is
+    /// asked for: a queue of lower priority might end a connection for nothing.
+    pub(super) fn is_too_early(&mut self, now: Instant) -> bool {
+        let limits = &self.env.limits;
+        if let Err(when) = limits.ready(&self.limits.counted_here, now) {
+            self.connect_hold = Some(when);
+            return true;
+        }
+        let volumes = limits.ready(&self.limits.volumes, now);
+        let volumes = volumes.map_err(|when| when.min(now + LOOK_AGAIN));
+        let hold = limits.ready(&self.limits.messages, now).and(volumes).err();
+        self.message_hold = hold.or(self.message_hold);
+        hold.is_some()
+    }
+
+    /// Finds out how large messages are before they are ready.
+    pub(super) fn weigh(&mut self, batches: VecDeque<Batch>, ctx: &mut Context<Self>) {
+        if batches.is_empty() {
+            return;
+        }
+        self.reading = true;
+        let weighing = weighed(Arc::clone(&self.env), batches);
+        ctx.spawn(weighing.into_actor(self).map(|batches, this, ctx| {
+            this.reading = false;
+            this.ready.extend(batches);
+            this.pump(ctx);
+        }));
+    }
+
+    /// Has messages read again that were read when nobody asked how large they are.
+    pub(super) fn weigh_again(&mut self) {
+        if !self.ready.is_empty() {
+            self.ready.clear();
+            self.feed.rewind();
+        }
+    }
+}
+
+/// Looks up the size of each message, without reading its text.
+async fn weighed(env: Arc<Environment>, mut batches: VecDeque<Batch>) -> VecDeque<Batch> {
+    // Batches of one message follow each other.
+    let mut last: Option<(Locator, u32)> = None;
+    for batch in &mut batches {
+        let locator = batch.claim.locator;
+        batch.size_bytes = match last {
+            Some((known, size_bytes)) if known == locator => size_bytes,
+            Some(_) | None => {
+                // One that is gone is not sent.
+                let size = env.work.load(locator).await.map_or(0, |m| m.envelope.size_bytes);
+                u32::try_from(size).unwrap_or(u32::MAX)
+            }
+        };
+        last = Some((locator, batch.size_bytes));
+    }
+    batches
+}

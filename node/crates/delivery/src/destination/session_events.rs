@@ -1,0 +1,187 @@
+//! What sessions tell their destination, and what follows from it.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use actix::Context;
+use convoy_base::clock::{Instant, Timestamp, monotonic};
+use convoy_base::id::GroupId;
+use convoy_message::Outcome;
+use convoy_state::model::Start;
+
+use super::pool::Task;
+use super::{CONNECT_HOLD_MAX, Destination, PAUSE, Reach};
+use crate::messages::{BatchEnd, SessionEnd};
+use crate::outcome::classify::QueueFailure;
+use crate::outcome::record::{self, Path};
+use crate::outcome::retry;
+
+impl Destination {
+    pub(super) fn session_ready(
+        &mut self,
+        number: u64,
+        unreachable: &[SocketAddr],
+        source: Option<IpAddr>,
+    ) {
+        self.skip(unreachable);
+        if !matches!(self.reach, Reach::Told(_)) {
+            self.reach = Reach::Open;
+            self.failures = 0;
+            self.env.board.reached(&self.queue);
+        }
+        self.env.stranded.free(&self.queue);
+        self.env.failures.free(&self.queue);
+        if self.settings.retry_upon_new_mail {
+            self.env.eager.free(&self.queue);
+        }
+        self.slots.opened(number, source);
+    }
+
+    /// Leaves hosts alone for a while.
+    pub(super) fn skip(&mut self, hosts: &[SocketAddr]) {
+        let until = self.skipped_until();
+        for host in hosts {
+            self.hosts.skip(*host, until, None);
+        }
+    }
+
+    fn skipped_until(&self) -> Instant {
+        monotonic() + retry::queue_wait(&self.settings, 1, 0.0)
+    }
+
+    pub(super) fn batch_ended(&mut self, number: u64, result: BatchEnd, last: bool) {
+        let key = self.slots.ended(number, last);
+        if last {
+            let left = self.slots.gave_back(number);
+            self.read_again(left);
+        }
+        // What was in work when the others moved follows them.
+        self.must_move |= !self.goals.is_empty();
+        match (result, key) {
+            (BatchEnd::Reported { later: Some(later) }, Some(key)) => {
+                self.feed.note(key.group, later);
+            }
+            (BatchEnd::Reported { .. }, _) | (BatchEnd::SetAside, None) => {}
+            (BatchEnd::SetAside, Some(key)) => {
+                self.set_aside = true;
+                self.feed.set_aside(key.group, key.due, &key.recipients);
+            }
+            (BatchEnd::NotTried, key) => self.read_again(key),
+            (BatchEnd::Lost, _) => {
+                self.feed.rewind();
+                self.read_hold = Some(monotonic() + PAUSE);
+            }
+        }
+    }
+
+    /// Has batches read again that are still due. What was read before them is not read once more: an
+    /// operator may have put most of a queue aside.
+    fn read_again(&mut self, left: impl IntoIterator<Item = Task>) {
+        for Task { group, due: at, recipients } in left {
+            let message = recipients.first().map(|(message, _)| *message);
+            self.feed.note(group, Start { at, message });
+        }
+    }
+
+    pub(super) fn session_gone(&mut self, number: u64, end: SessionEnd, ctx: &mut Context<Self>) {
+        // It did not say what became of these.
+        let left = self.slots.remove(number);
+        let had_batch = !left.is_empty();
+        self.read_again(left);
+        let has_waited = self.ready.is_empty() || self.message_hold.is_some();
+        match end {
+            SessionEnd::Finished => {}
+            // Servers do not wait for ever, and there was nothing that it could have sent.
+            SessionEnd::Unused { .. } if has_waited && !had_batch => {}
+            SessionEnd::Held { until } => self.connect_hold = Some(until),
+            SessionEnd::Failed { failure, path, .. } | SessionEnd::Unused { failure, path } => {
+                self.failed(failure, path, ctx);
+            }
+            SessionEnd::HostUnavailable { host, failure, path } => {
+                let outcome = failure.while_waiting();
+                self.record(&outcome, &path);
+                if let Some(host) = host {
+                    let until = self.skipped_until();
+                    self.hosts.skip(host, until, Some(outcome));
+                }
+            }
+        }
+        if self.slots.len() == 0 && self.reach == Reach::Open {
+            self.reach = Reach::Probing;
+        }
+    }
+
+    /// A connection attempt came to nothing.
+    pub(super) fn failed(
+        &mut self,
+        failure: QueueFailure,
+        path: Box<Path>,
+        ctx: &mut Context<Self>,
+    ) {
+        // Several connections fail for the same reason: the first one has said it.
+        let waits = self.reach.until().is_some();
+        if waits && (!failure.bounces_all() || !failure.is_ordered() || self.sweeping) {
+            return;
+        }
+        let outcome = failure.outcome();
+        let text = if outcome.reply.is_empty() { &outcome.reason } else { &outcome.reply };
+        let now = Timestamp::now();
+        let jitter = rand::random();
+        if self.slots.working() > 0 && !failure.is_ordered() {
+            // Others work: perhaps the server does not take that many at once.
+            self.env.board.failed(&self.queue, now, text, None);
+            let wait = retry::queue_wait(&self.settings, 1, jitter).min(CONNECT_HOLD_MAX);
+            self.connect_hold = Some(monotonic() + wait);
+            self.record(&failure.while_waiting(), &path);
+            return;
+        }
+        self.failures = self.failures.saturating_add(1);
+        let wait = match &failure {
+            QueueFailure::RetryDns(_) => retry::dns_wait(&self.settings, jitter),
+            QueueFailure::Retry(_)
+            | QueueFailure::NoSource(_)
+            | QueueFailure::Defer(_)
+            | QueueFailure::BounceQueue(_)
+            | QueueFailure::Bounce { .. } => {
+                retry::queue_wait(&self.settings, self.failures, jitter)
+            }
+        };
+        // What back-off mode makes longer it does not make longer than itself.
+        let until = self.mode_until.map_or(now + wait, |end| end.min(now + wait));
+        self.reach = if failure.is_ordered() { Reach::Told(until) } else { Reach::Waiting(until) };
+        if self.settings.retry_upon_new_mail {
+            let is_unreached =
+                matches!(failure, QueueFailure::Retry(_) | QueueFailure::RetryDns(_));
+            match is_unreached {
+                true => self.env.eager.put(&self.queue, monotonic()),
+                false => self.env.eager.free(&self.queue),
+            }
+        }
+        let retry_at = (!failure.bounces_all()).then_some(until);
+        self.env.board.failed(&self.queue, now, text, retry_at);
+        tracing::info!("{}: {text}", self.queue);
+        // What a host has said that is left alone now has its row, and nobody was asked since.
+        let is_known = path.destination_ip.is_empty() && self.hosts.have_said(outcome);
+        if !failure.bounces_all() && !is_known {
+            self.record(&failure.while_waiting(), &path);
+        }
+        self.sweep(&failure, path, ctx);
+    }
+
+    /// The accounting row of a failure of the whole queue.
+    fn record(&self, outcome: &Outcome, path: &Path) {
+        let now = Timestamp::now();
+        let row = record::of_queue(&self.config, &self.settings, &self.queue, path, outcome, now);
+        let led: Vec<GroupId> = self.env.work.led().into_iter().map(|(group, _)| group).collect();
+        let of_queue = self.feed.groups().into_iter().find(|group| led.contains(group));
+        let (Some(row), Some(group)) = (row, of_queue) else { return };
+        let work = Arc::clone(&self.env.work);
+        let recording = async move {
+            if let Err(error) = work.record(group, vec![row]).await {
+                tracing::warn!("an accounting row of type tq was not written: {error}");
+            }
+        };
+        // Not as a part of the actor, which may be gone before the row is written.
+        self.env.arbiter().spawn(recording);
+    }
+}

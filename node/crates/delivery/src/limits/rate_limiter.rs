@@ -1,0 +1,161 @@
+//! Keeps to N events per period.
+
+use std::time::Duration;
+
+use convoy_base::clock::Instant;
+use convoy_config::settings::Rate;
+
+/// How much may be caught up after a late wake-up: so much of the period, within these bounds.
+const SLACK_PART: u32 = 100;
+const SLACK_MIN: Duration = Duration::from_millis(5);
+const SLACK_MAX: Duration = Duration::from_millis(100);
+/// The receiver's clock may be slower than ours by as much.
+const CLOCKS: f64 = 1.002;
+
+/// Spaces events evenly, so that no window of the period's length ever holds more than the limit
+/// (but for a step of several events, which goes through whole and is paid for afterwards).
+#[derive(Debug)]
+pub struct Pace {
+    rate: Rate,
+    next: Instant,
+}
+
+impl Pace {
+    /// The first event may go at `next`.
+    pub const fn new(rate: Rate, next: Instant) -> Self {
+        Self { rate, next }
+    }
+
+    /// The same history under another limit: what is left to pay for is paid at the new rate.
+    pub fn set_rate(&mut self, rate: Rate, now: Instant) {
+        if rate == self.rate {
+            return;
+        }
+        let events = self.next.saturating_duration_since(now).as_secs_f64() / self.each_s();
+        self.rate = rate;
+        self.next = self.next.min(now) + duration(self.each_s() * events);
+    }
+
+    /// No event before `at`.
+    pub fn hold_until(&mut self, at: Instant) {
+        self.next = self.next.max(at);
+    }
+
+    /// When the next event may go.
+    pub const fn next(&self) -> Instant {
+        self.next
+    }
+
+    /// May something go now? Else when.
+    pub fn ready(&self, now: Instant) -> Result<(), Instant> {
+        if now < self.next { Err(self.next) } else { Ok(()) }
+    }
+
+    /// Counts `events`, which go now.
+    pub fn charge(&mut self, events: u32, now: Instant) {
+        let earliest = now.checked_sub(self.slack());
+        let start = earliest.map_or(self.next, |earliest| earliest.max(self.next));
+        self.next = start + self.cost(events);
+    }
+
+    /// Takes back `events` that did not happen after all.
+    pub(crate) fn give_back(&mut self, events: u32) {
+        self.next = self.next.checked_sub(self.cost(events)).unwrap_or(self.next);
+    }
+
+    fn slack(&self) -> Duration {
+        (self.rate.period / SLACK_PART).clamp(SLACK_MIN, SLACK_MAX)
+    }
+
+    fn cost(&self, events: u32) -> Duration {
+        duration(self.each_s() * f64::from(events))
+    }
+
+    /// Seconds that one event takes. A byte may take less than a nanosecond.
+    fn each_s(&self) -> f64 {
+        let seconds = (self.rate.period + self.slack()).as_secs_f64() * CLOCKS;
+        seconds / super::precise(self.rate.events.max(1))
+    }
+}
+
+fn duration(seconds: f64) -> Duration {
+    Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX / 4)
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_base::clock::monotonic;
+
+    use super::*;
+
+    fn take(pace: &mut Pace, events: u32, now: Instant) -> Result<(), Instant> {
+        pace.ready(now)?;
+        pace.charge(events, now);
+        Ok(())
+    }
+
+    /// Events taken within `seconds`, asking every `step_ms`.
+    fn taken(events: u64, period_s: u64, seconds: u64, step_ms: u64) -> u64 {
+        let start = monotonic();
+        let mut pace = Pace::new(Rate { events, period: Duration::from_secs(period_s) }, start);
+        let steps = seconds * 1000 / step_ms;
+        (0..steps)
+            .filter(|i| take(&mut pace, 1, start + Duration::from_millis(i * step_ms)).is_ok())
+            .count() as u64
+    }
+
+    #[test]
+    fn no_period_holds_more_than_the_limit() {
+        for (events, period, step) in [(1, 60, 10), (10, 1, 1), (100, 60, 7), (3600, 3600, 500)] {
+            let count = taken(events, period, period, step);
+            assert!(count <= events, "{count} of {events} per {period}");
+            assert!(count * 10 >= events * 9, "{count} of {events} per {period}: too few");
+        }
+    }
+
+    #[test]
+    fn several_at_once_are_paid_for() {
+        let now = monotonic();
+        let mut pace = Pace::new(Rate { events: 60, period: Duration::from_secs(60) }, now);
+        assert!(take(&mut pace, 30, now).is_ok());
+        let when = take(&mut pace, 1, now).unwrap_err();
+        assert!(when >= now + Duration::from_secs(29), "{:?}", when - now);
+        assert!(take(&mut pace, 1, when).is_ok());
+    }
+
+    #[test]
+    fn what_did_not_happen_is_not_paid_for() {
+        let now = monotonic();
+        let mut pace = Pace::new(Rate { events: 60, period: Duration::from_secs(60) }, now);
+        assert!(take(&mut pace, 30, now).is_ok());
+        pace.give_back(20);
+        let left = pace.next() - now;
+        assert!(left > Duration::from_secs(9) && left < Duration::from_secs(11), "{left:?}");
+        pace.give_back(10);
+        assert!(take(&mut pace, 1, now + Duration::from_millis(1)).is_ok());
+    }
+
+    #[test]
+    fn large_volumes_are_counted_to_the_byte() {
+        let now = monotonic();
+        let (tib, hour) = (1 << 40, Duration::from_secs(3600));
+        let mut pace = Pace::new(Rate { events: tib, period: hour }, now);
+        for _ in 0..1024 {
+            pace.charge(1 << 30, now);
+        }
+        let took = pace.next() - now;
+        assert!(took >= hour && took < hour.mul_f64(1.01), "{took:?}");
+    }
+
+    #[test]
+    fn a_debt_is_paid_at_the_new_rate() {
+        let now = monotonic();
+        let minute = Duration::from_secs(60);
+        let mut pace = Pace::new(Rate { events: 60, period: minute }, now);
+        assert!(take(&mut pace, 10, now).is_ok());
+        pace.set_rate(Rate { events: 6, period: minute }, now);
+        assert!(pace.next() >= now + Duration::from_secs(100));
+        pace.set_rate(Rate { events: 600, period: minute }, now);
+        assert!(pace.next() <= now + Duration::from_millis(1010), "{:?}", pace.next() - now);
+    }
+}

@@ -1,0 +1,167 @@
+//! The limits of a queue, as its settings and those of its virtual MTA state them.
+
+use std::net::IpAddr;
+
+use convoy_base::id::QueueName;
+use convoy_config::settings::{DeliveryType, PerSource, Rate};
+use convoy_config::{Config, DomainSettings};
+
+use super::key::{Bound, Key};
+
+/// Limits of a queue, whatever source address it uses.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OfQueue {
+    /// On its connections.
+    pub(crate) places: Vec<Bound>,
+    /// On opening them.
+    pub(crate) connects: Vec<Bound>,
+    /// Those by which a connection is counted before it has a source address. Where addresses have
+    /// limits of their own, most count it once one of them is free.
+    pub(crate) counted_here: Vec<Bound>,
+    /// On recipients that are tried.
+    pub(crate) messages: Vec<Bound>,
+    /// Recipients that may go in one transaction.
+    pub(crate) step: usize,
+    /// On bytes that are delivered.
+    pub(crate) volumes: Vec<Bound>,
+    /// Does any limit, those of its source addresses included, depend on how large messages are?
+    pub(crate) weighs: bool,
+}
+
+impl OfQueue {
+    pub(crate) fn new(config: &Config, settings: &DomainSettings, queue: &QueueName) -> Self {
+        // What sends nothing takes nothing of what its virtual MTA may send.
+        let sends = settings.delivery_type != DeliveryType::Aside;
+        let vmta = config.vmtas.get(&queue.vmta).filter(|_| sends);
+        let of_queue = |directive| Key::of_queue(directive, queue);
+        let of_vmta = |directive| Key::of_vmta(directive, &queue.vmta);
+        let places = settings.max_smtp_out.map(|n| Bound::places(of_queue("max-smtp-out"), n));
+        let all = vmta.and_then(|vmta| vmta.max_smtp_out);
+        let all = all.map(|n| Bound::places(of_vmta("max-smtp-out"), n));
+        let connects = settings.max_connect_rate;
+        let connects = connects.map(|r| Bound::events(of_queue("max-connect-rate"), r));
+        let interval = settings.smtp_out_rampup_interval;
+        let one = Rate { events: 1, period: interval };
+        let rampup = || Bound::events(of_queue("smtp-out-rampup-interval"), one);
+        let rampup = (!interval.is_zero()).then(rampup);
+        let messages = settings.max_msg_rate.map(|r| Bound::events(of_queue("max-msg-rate"), r));
+        let mails = vmta.and_then(|vmta| vmta.max_smtp_msg_rate);
+        let mails = mails.map(|rate| Bound::events(of_vmta("max-smtp-msg-rate"), rate));
+        let messages: Vec<_> = messages.into_iter().chain(mails).collect();
+        let of_sources = OfSources::new(settings, queue);
+        let steps = messages.iter().map(Bound::step).chain(of_sources.steps());
+        let step = steps.fold(u64::from(settings.max_rcpt_per_transaction.max(1)), u64::min);
+        let volume = settings.max_data_volume_rate;
+        let volume = volume.map(|rate| Bound::events(of_queue("max-data-volume-rate"), rate));
+        let bytes = vmta.and_then(|vmta| vmta.max_smtp_data_volume_rate);
+        let bytes = bytes.map(|rate| Bound::events(of_vmta("max-smtp-data-volume-rate"), rate));
+        let volumes: Vec<_> = volume.into_iter().chain(bytes).collect();
+        let at_once = connects.clone().filter(|_| !of_sources.any());
+        Self {
+            places: places.into_iter().chain(all).collect(),
+            connects: connects.into_iter().collect(),
+            counted_here: at_once.into_iter().chain(rampup).collect(),
+            messages,
+            step: usize::try_from(step).unwrap_or(usize::MAX),
+            weighs: !(volumes.is_empty() && settings.source_ip_max_data_volume_rate.is_empty()),
+            volumes,
+        }
+    }
+}
+
+/// Limits of a queue for each of its source addresses.
+#[derive(Clone, Debug)]
+pub(crate) struct OfSources<'a> {
+    settings: &'a DomainSettings,
+    queue: &'a QueueName,
+}
+
+impl<'a> OfSources<'a> {
+    pub(crate) const fn new(settings: &'a DomainSettings, queue: &'a QueueName) -> Self {
+        Self { settings, queue }
+    }
+
+    /// Are there any?
+    pub(crate) fn any(&self) -> bool {
+        let settings = self.settings;
+        !(settings.source_ip_max_smtp_out.is_empty()
+            && settings.source_ip_max_connect_rate.is_empty()
+            && settings.source_ip_max_msg_rate.is_empty()
+            && settings.source_ip_max_data_volume_rate.is_empty())
+    }
+
+    /// On connections from `source`.
+    pub(crate) fn places(&self, source: IpAddr) -> Vec<Bound> {
+        let limit = self.settings.source_ip_max_smtp_out.of(source);
+        let key = || Key::of_source("source-ip-max-smtp-out", self.queue, source);
+        limit.map(|n| Bound::places(key(), n)).into_iter().collect()
+    }
+
+    /// On opening them.
+    pub(crate) fn connects(&self, source: IpAddr) -> Vec<Bound> {
+        self.rate("source-ip-max-connect-rate", &self.settings.source_ip_max_connect_rate, source)
+    }
+
+    /// On recipients that are tried from `source`.
+    pub(crate) fn messages(&self, source: IpAddr) -> Vec<Bound> {
+        self.rate("source-ip-max-msg-rate", &self.settings.source_ip_max_msg_rate, source)
+    }
+
+    /// On bytes that are delivered from `source`.
+    pub(crate) fn volumes(&self, source: IpAddr) -> Vec<Bound> {
+        let rates = &self.settings.source_ip_max_data_volume_rate;
+        self.rate("source-ip-max-data-volume-rate", rates, source)
+    }
+
+    fn rate(&self, directive: &str, rates: &PerSource<Rate>, source: IpAddr) -> Vec<Bound> {
+        let key = || Key::of_source(directive, self.queue, source);
+        rates.of(source).map(|rate| Bound::events(key(), rate)).into_iter().collect()
+    }
+
+    /// Recipients in one transaction, by each rate that may come to bear.
+    fn steps(&self) -> Vec<u64> {
+        let rates = self.settings.source_ip_max_msg_rate.values();
+        rates.map(|rate| Bound::events(Key::from_text(""), rate).step()).collect()
+    }
+}
+
+/// Limits of one host on connections from each source address, whatever the queue.
+#[derive(Clone, Debug)]
+pub(crate) struct OfHost(Vec<HostLimit>);
+
+#[derive(Clone, Debug)]
+struct HostLimit {
+    directive: &'static str,
+    /// Its name or address.
+    host: String,
+    most: u32,
+}
+
+impl OfHost {
+    pub(crate) fn new(config: &Config, host: &str, address: IpAddr) -> Self {
+        let limits = &config.host_limits;
+        let by_name = limits.of_name(host).map(|most| HostLimit {
+            directive: "mx-connection-limit",
+            host: host.to_owned(),
+            most,
+        });
+        let by_address = limits.of_address(address).map(|most| HostLimit {
+            directive: "ip-connection-limit",
+            host: address.to_string(),
+            most,
+        });
+        Self(by_name.into_iter().chain(by_address).collect())
+    }
+
+    /// Are there any?
+    pub(crate) const fn any(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    /// On connections from `source`.
+    pub(crate) fn places(&self, source: IpAddr) -> impl Iterator<Item = Bound> + '_ {
+        self.0.iter().map(move |HostLimit { directive, host, most }| {
+            Bound::places(Key::of_host(directive, host, source), *most)
+        })
+    }
+}

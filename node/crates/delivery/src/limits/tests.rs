@@ -1,0 +1,264 @@
+use convoy_base::id::QueueName;
+use futures_util::FutureExt as _;
+
+use super::*;
+
+fn config(total: u32, vmta: u32) -> Config {
+    let text = format!(
+        "total-max-smtp-out {total}\n<virtual-mta v>\nmax-smtp-out {vmta}\n</virtual-mta>\n\
+         <domain *>\nmax-smtp-out unlimited\n</domain>\n"
+    );
+    Config::from_text(&text).unwrap()
+}
+
+fn limits(config: &Config) -> Limits {
+    Limits::new(config, Arc::new(Alone::default()))
+}
+
+fn bounds(config: &Config, vmta: &str) -> Vec<Bound> {
+    let queue = QueueName { domain: "x.example".into(), vmta: vmta.into() };
+    OfQueue::new(config, &config.queue(&queue.domain, vmta), &queue).places
+}
+
+fn now(limits: &Limits, config: &Config, vmta: &str) -> Option<Permit> {
+    limits.acquire(&bounds(config, vmta), 1, Priority::default()).now_or_never()
+}
+
+#[test]
+fn both_limits_hold_and_permits_come_back() {
+    let config = config(3, 2);
+    let limits = limits(&config);
+    let held: Vec<_> = (0..2).map(|_| now(&limits, &config, "v").unwrap()).collect();
+    assert!(now(&limits, &config, "v").is_none(), "the virtual MTA is at its limit");
+    let other = now(&limits, &config, "w").unwrap();
+    assert!(now(&limits, &config, "w").is_none(), "the node is at its limit");
+    drop(held);
+    assert!(now(&limits, &config, "v").is_some());
+    drop(other);
+}
+
+#[test]
+fn a_lower_limit_takes_effect_as_connections_end() {
+    let (many, one) = (config(10, 10), config(10, 1));
+    let limits = limits(&many);
+    let mut held: Vec<_> = (0..3).map(|_| now(&limits, &many, "v").unwrap()).collect();
+    assert!(now(&limits, &one, "v").is_none());
+    limits.settle();
+    let stages: Vec<_> = held.iter().map(Permit::stage).collect();
+    assert_eq!(stages, [Stage::Stay, Stage::Finish, Stage::Finish]);
+    held.truncate(1);
+    assert!(now(&limits, &one, "v").is_none(), "one is still out");
+    held.clear();
+    let first = now(&limits, &one, "v").unwrap();
+    assert!(now(&limits, &one, "v").is_none());
+    assert!(now(&limits, &config(10, 2), "v").is_some());
+    drop(first);
+}
+
+#[test]
+fn places_are_scarce_when_somebody_has_found_none() {
+    for (total, vmta) in [(1, 2), (2, 1)] {
+        let config = config(total, vmta);
+        let limits = limits(&config);
+        let _held = now(&limits, &config, "v").unwrap();
+        assert!(!limits.are_scarce(), "one place was enough for all");
+        assert!(now(&limits, &config, "v").is_none());
+        assert!(limits.are_scarce(), "{total} {vmta}");
+    }
+}
+
+#[test]
+fn who_waits_first_is_served_first() {
+    let config = config(10, 1);
+    let limits = limits(&config);
+    let bounds = bounds(&config, "v");
+    let held = now(&limits, &config, "v").unwrap();
+    let mut first = Box::pin(limits.acquire(&bounds, 1, Priority::default()));
+    let mut second = Box::pin(limits.acquire(&bounds, 1, Priority::default()));
+    assert!(first.as_mut().now_or_never().is_none());
+    assert!(second.as_mut().now_or_never().is_none());
+    drop(held);
+    assert!(second.as_mut().now_or_never().is_none());
+    let held = first.as_mut().now_or_never().unwrap();
+    drop(held);
+    assert!(second.as_mut().now_or_never().is_some());
+}
+
+#[test]
+fn a_higher_priority_gets_the_next_connection_under_either_limit() {
+    let priority = |level| Priority { level, ..Priority::default() };
+    for (total, vmta) in [(1, 2), (2, 1)] {
+        let config = config(total, vmta);
+        let limits = limits(&config);
+        let bounds = bounds(&config, "v");
+        let held = limits.acquire(&bounds, 1, priority(10)).now_or_never().unwrap();
+        let mut first = Box::pin(limits.acquire(&bounds, 1, priority(10)));
+        assert!(first.as_mut().now_or_never().is_none());
+        assert_eq!(held.stage(), Stage::Stay, "its equal waits");
+        let mut higher = Box::pin(limits.acquire(&bounds, 1, priority(60)));
+        // The first may have a place of the virtual MTA, and gives it up.
+        for _ in 0..2 {
+            assert!(higher.as_mut().now_or_never().is_none());
+            assert!(first.as_mut().now_or_never().is_none());
+        }
+        assert!(higher.as_mut().now_or_never().is_none());
+        assert_eq!(held.stage(), Stage::Finish, "{total} {vmta}");
+        drop(held);
+        assert!(first.as_mut().now_or_never().is_none());
+        assert!(higher.as_mut().now_or_never().is_some(), "{total} {vmta}");
+    }
+}
+
+#[test]
+fn a_lower_total_takes_effect_as_connections_end() {
+    let limits = limits(&config(2, 9));
+    let held: Vec<_> = (0..2).map(|_| now(&limits, &config(2, 9), "v").unwrap()).collect();
+    limits.reconfigure(&config(1, 9));
+    let stages: Vec<_> = held.iter().map(Permit::stage).collect();
+    assert_eq!(stages, [Stage::Stay, Stage::Finish]);
+    limits.reconfigure(&config(3, 9));
+    assert!(now(&limits, &config(3, 9), "v").is_some());
+}
+
+#[test]
+fn a_rate_outlives_whoever_asks() {
+    let rate = convoy_config::settings::Rate { events: 1, period: Duration::from_secs(1200) };
+    let config = config(1, 1);
+    let limits = limits(&config);
+    let bound = [Bound::events(Key::from_text("max-msg-rate x/v"), rate)];
+    let start = monotonic();
+    assert_eq!(limits.ready(&bound, start), Ok(()), "asking takes nothing");
+    assert_eq!(limits.spend(&bound, 1, start), Ok(()));
+    assert!(limits.ready(&bound, start).is_err());
+    let when = limits.spend(&bound, 1, start).unwrap_err();
+    assert!(when >= start + rate.period);
+    limits.book.settle(start + rate.period / 2);
+    assert!(limits.spend(&bound, 1, start + rate.period / 2).is_err());
+}
+
+/// Another node has all units, until this one asks for some.
+#[derive(Debug, Default)]
+struct Elsewhere(Mutex<u64>, Alone);
+
+impl Shared for Elsewhere {
+    fn share(&self, _: &Bound, usage: Usage, now: Instant) -> Share {
+        let mut asked = self.0.lock();
+        let wanted = usage.wanted_until.is_none_or(|until| until > now);
+        let units = *asked;
+        *asked = if wanted { usage.wanted } else { usage.used };
+        Share { units, held: units, ready_at: None }
+    }
+
+    fn changed(&self) -> tokio::sync::watch::Receiver<u64> {
+        self.1.changed()
+    }
+}
+
+#[test]
+fn a_source_address_without_a_place_asks_for_one() {
+    let config = config(10, 10);
+    let limits = Limits::new(&config, Arc::new(Elsewhere::default()));
+    let of_source = [Bound::places(Key::from_text("source-ip-max-smtp-out x/v 10.0.0.1"), 2)];
+    let permit = limits.acquire(&[], 1, Priority::default()).now_or_never().unwrap();
+    assert!(!limits.extend(&permit, &of_source), "it has nothing yet");
+    assert!(limits.extend(&permit, &of_source), "it did not ask for more");
+    drop(permit);
+    // Nobody looks any more.
+    let later = monotonic() + Duration::from_secs(10);
+    limits.book.settle(later);
+    assert!(limits.book.try_take(&of_source, &Arc::default(), later).is_none());
+}
+
+#[test]
+fn limits_of_one_source_address_are_found() {
+    let config = Config::from_text(
+        "<domain x.example>\n source-ip-max-smtp-out 10.0.0.0/8 5\n \
+         source-ip-max-smtp-out 10.1.0.0/16 2\n max-smtp-out-per-source-ip 9\n \
+         source-ip-max-msg-rate 10.0.0.0/8 1000/h\n</domain>\n",
+    )
+    .unwrap();
+    let queue: QueueName = "x.example".parse().unwrap();
+    let settings = config.queue(&queue.domain, &queue.vmta);
+    let limits = OfSources::new(&settings, &queue);
+    let units = |ip: &str| limits.places(ip.parse().unwrap()).first().map(|bound| bound.units);
+    assert_eq!(units("10.1.2.3"), Some(2));
+    assert_eq!(units("10.2.2.3"), Some(5));
+    assert_eq!(units("192.0.2.1"), Some(9));
+    assert_eq!(units("2001:db8::1"), Some(9));
+    let rates = limits.messages("10.2.2.3".parse().unwrap());
+    assert_eq!(rates[0].key.as_str(), "source-ip-max-msg-rate x.example/{default} 10.2.2.3");
+    assert!(limits.messages("192.0.2.1".parse().unwrap()).is_empty());
+    assert_eq!(OfQueue::new(&config, &settings, &queue).step, 20);
+}
+
+#[test]
+fn bytes_that_nobody_got_are_given_back() {
+    let config = config(1, 1);
+    let limits = limits(&config);
+    let rate = convoy_config::settings::Rate { events: 1000, period: Duration::from_secs(3600) };
+    let bounds = || vec![Bound::events(Key::from_text("max-data-volume-rate x/v"), rate)];
+    let now = monotonic();
+    let later = now + Duration::from_secs(1);
+    // Larger than all that an hour allows, and it goes all the same.
+    let refused = limits.charge(bounds(), 5000, now).unwrap();
+    let when = limits.charge(bounds(), 1, later).unwrap_err();
+    assert!(when <= later + LOOK_AGAIN, "it does not see what is given back");
+    drop(refused);
+    let taken = limits.charge(bounds(), 5000, later).unwrap();
+    taken.iter().for_each(Volume::keep);
+    drop(taken);
+    let much_later = later + Duration::from_secs(4 * 3600);
+    assert!(limits.charge(bounds(), 1, much_later).is_err(), "it is paid for in five hours");
+    assert!(limits.charge(bounds(), 1, later + Duration::from_secs(6 * 3600)).is_ok());
+    assert!(limits.charge(Vec::new(), 5000, now).unwrap().is_none());
+}
+
+#[test]
+fn volumes_and_new_connections_have_limits_of_their_own() {
+    let config = Config::from_text(
+        "<virtual-mta v>\n max-smtp-data-volume-rate 1g/h\n</virtual-mta>\n\
+         <domain x.example>\n max-data-volume-rate 5k/m\n smtp-out-rampup-interval 10s\n \
+         source-ip-max-data-volume-rate 10.0.0.0/8 1k/m\n max-connect-rate 9/m\n</domain>\n\
+         <domain y.example>\n max-connect-rate 9/m\n</domain>\n",
+    )
+    .unwrap();
+    let names = |bounds: &[Bound]| -> Vec<String> {
+        bounds.iter().map(|bound| format!("{} {}", bound.key, bound.units)).collect()
+    };
+    let queue = |name: &str| -> (QueueName, Arc<convoy_config::DomainSettings>) {
+        let queue: QueueName = name.parse().unwrap();
+        let settings = config.queue(&queue.domain, &queue.vmta);
+        (queue, settings)
+    };
+    let (name, settings) = queue("x.example/v");
+    let limits = OfQueue::new(&config, &settings, &name);
+    let expected =
+        ["max-data-volume-rate x.example/v 5120", "max-smtp-data-volume-rate */v 1073741824"];
+    assert_eq!(names(&limits.volumes), expected);
+    assert!(limits.weighs);
+    // The rate of connections is counted once a source address is free.
+    assert_eq!(names(&limits.counted_here), ["smtp-out-rampup-interval x.example/v 1"]);
+    let of_source = OfSources::new(&settings, &name).volumes("10.0.0.1".parse().unwrap());
+    assert_eq!(names(&of_source), ["source-ip-max-data-volume-rate x.example/v 10.0.0.1 1024"]);
+    let (name, settings) = queue("y.example");
+    let limits = OfQueue::new(&config, &settings, &name);
+    assert_eq!(names(&limits.counted_here), ["max-connect-rate y.example/{default} 9"]);
+    assert!(!limits.weighs && limits.volumes.is_empty());
+}
+
+#[test]
+fn a_host_has_limits_for_each_source_address() {
+    let config =
+        Config::from_text("mx-connection-limit *.example 3\n ip-connection-limit 192.0.2.0/24 2\n")
+            .unwrap();
+    let names = |host: &str, address: &str| -> Vec<String> {
+        let limits = OfHost::new(&config, host, address.parse().unwrap());
+        let places = limits.places("10.0.0.1".parse().unwrap());
+        places.map(|bound| format!("{} {}", bound.key, bound.units)).collect()
+    };
+    let by_name = "mx-connection-limit mx.example/* 10.0.0.1 3";
+    let by_address = "ip-connection-limit 192.0.2.9/* 10.0.0.1 2";
+    assert_eq!(names("mx.example", "192.0.2.9"), [by_name, by_address]);
+    assert_eq!(names("mx.example", "198.51.100.1"), [by_name]);
+    assert!(names("mx.test", "198.51.100.1").is_empty());
+}

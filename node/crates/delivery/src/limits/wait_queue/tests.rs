@@ -1,0 +1,101 @@
+use std::time::Duration;
+
+use convoy_base::clock::monotonic;
+
+use super::*;
+
+const UNITS: u64 = 3;
+
+fn priority(level: u8, interruption: Interruption) -> Priority {
+    Priority { level, interruption }
+}
+
+fn recall(level: u8) -> Arc<Recall> {
+    Arc::new(Recall::new(priority(level, Interruption::AfterMessage)))
+}
+
+/// A line in which these have places, numbered from 1.
+fn taken(by: &[Priority]) -> (Line, Vec<Arc<Recall>>) {
+    let mut line = Line::default();
+    let recalls: Vec<_> = by.iter().map(|priority| Arc::new(Recall::new(*priority))).collect();
+    for (number, recall) in (1..).zip(&recalls) {
+        line.enter(number, recall);
+    }
+    (line, recalls)
+}
+
+#[test]
+fn those_of_lower_priority_make_room_one_for_each_that_waits() {
+    use Interruption::{AfterMessage, AtOnce, Never};
+    use Stage::{Finish, Stay, Stop};
+    let low = priority(10, AfterMessage);
+    // Who has places, who waits, what the former hear.
+    let cases: &[([Priority; 3], &[u8], [Stage; 3])] = &[
+        ([low; 3], &[], [Stay; 3]),
+        ([low; 3], &[10], [Stay; 3]),
+        ([low; 3], &[9], [Stay; 3]),
+        ([low; 3], &[11], [Stay, Stay, Finish]),
+        ([low; 3], &[5, 90, 11], [Stay, Finish, Finish]),
+        ([low; 3], &[90; 5], [Finish; 3]),
+        ([low, priority(5, AfterMessage), low], &[90], [Stay, Finish, Stay]),
+        ([low, priority(80, AfterMessage), low], &[90, 70, 70], [Finish, Stay, Finish]),
+        ([low, priority(0, Never), low], &[90; 3], [Finish, Stay, Finish]),
+        ([low, priority(0, AtOnce), low], &[90], [Stay, Stop, Stay]),
+    ];
+    for (holders, waiting, expected) in cases {
+        let (mut line, recalls) = taken(holders);
+        let now = monotonic();
+        let turns: Vec<_> =
+            (10..).zip(*waiting).map(|(n, level)| line.wait(n, &recall(*level), now)).collect();
+        // Looking again asks nobody else.
+        for _ in 0..2 {
+            assert!(!line.settle(UNITS, UNITS, now));
+        }
+        let stages: Vec<_> = recalls.iter().map(|recall| recall.stage()).collect();
+        assert_eq!(stages, expected, "{holders:?} {waiting:?}");
+        drop(turns);
+    }
+}
+
+#[test]
+fn a_free_place_goes_to_the_highest_priority_and_then_to_the_first() {
+    let (mut line, _) = taken(&[Priority::default(); 3]);
+    let now = monotonic();
+    let mut turns: Vec<_> =
+        (10..).zip([20, 60, 60, 99]).map(|(n, level)| line.wait(n, &recall(level), now)).collect();
+    // Who does not wait any more gets nothing.
+    drop(turns.pop());
+    let mut order = Vec::new();
+    for left in 1..=3 {
+        line.leave(left, Priority::default());
+        assert!(line.settle(UNITS, UNITS, now));
+        let is_told = |turn: &mut oneshot::Receiver<()>| turn.try_recv().is_ok();
+        order.extend(turns.iter_mut().position(is_told));
+    }
+    assert_eq!(order, [1, 2, 0]);
+    assert_eq!((line.taken(), line.waiting()), (3, 0));
+}
+
+#[test]
+fn more_are_asked_while_nobody_makes_room() {
+    let (mut line, recalls) = taken(&[priority(10, Interruption::AfterMessage); 3]);
+    let now = monotonic();
+    let _turn = line.wait(10, &recall(90), now);
+    for (after_s, asked) in [(0, 1), (1, 2), (60, 3)] {
+        line.settle(UNITS, UNITS, now + Duration::from_secs(after_s));
+        let count = recalls.iter().filter(|recall| recall.stage() == Stage::Finish).count();
+        assert_eq!(count, asked, "after {after_s} s");
+    }
+}
+
+#[test]
+fn what_a_smaller_limit_ends_makes_no_room() {
+    let (mut line, recalls) = taken(&[priority(10, Interruption::AfterMessage); 3]);
+    let now = monotonic();
+    let _turn = line.wait(10, &recall(90), now);
+    line.settle(2, UNITS, now);
+    let stages: Vec<_> = recalls.iter().map(|recall| recall.stage()).collect();
+    assert_eq!(stages, [Stage::Stay, Stage::Finish, Stage::Finish]);
+    line.settle(2, 1, now);
+    assert_eq!(recalls[2].stage(), Stage::Stop);
+}

@@ -1,0 +1,135 @@
+//! What became of recipients in the last minutes, by queue, in bounded memory.
+
+use std::collections::HashMap;
+
+use convoy_base::clock::Instant;
+use convoy_base::id::QueueName;
+use convoy_message::Outcomes;
+use convoy_message::attempt_stats::LATELY;
+
+/// Parts of the time that is remembered; the oldest one goes when a new one begins.
+const SLOTS: usize = 30;
+/// Queues that are counted by name; those that come later are counted as `*/VMTA`.
+const QUEUES_MAX: usize = 2000;
+
+/// The counts of this node.
+#[derive(Debug, Default)]
+pub(crate) struct Flow {
+    began: Option<Instant>,
+    queues: HashMap<QueueName, Ring>,
+    /// The slot in which quiet queues were last looked for.
+    swept: u64,
+}
+
+impl Flow {
+    pub(crate) fn add(&mut self, now: Instant, queue: &QueueName, outcomes: Outcomes) {
+        let slot = self.slot(now);
+        if let Some(ring) = self.queues.get_mut(queue) {
+            return ring.add(slot, outcomes);
+        }
+        let domain = if self.has_room(slot) { queue.domain.as_str() } else { "*" };
+        let name = QueueName { domain: domain.to_owned(), vmta: queue.vmta.clone() };
+        self.queues.entry(name).or_default().add(slot, outcomes);
+    }
+
+    /// Queues with what became of their recipients within [`LATELY`].
+    pub(crate) fn lately(&mut self, now: Instant) -> Vec<(QueueName, Outcomes)> {
+        let slot = self.slot(now);
+        let sums = self.queues.iter().map(|(queue, ring)| (queue, ring.sum(slot)));
+        let busy = sums.filter(|(_, sum)| *sum != Outcomes::default());
+        busy.map(|(queue, sum)| (queue.clone(), sum)).collect()
+    }
+
+    /// Slots since the first time that anybody asked.
+    fn slot(&mut self, now: Instant) -> u64 {
+        let began = *self.began.get_or_insert(now);
+        now.saturating_duration_since(began).as_secs() / (LATELY.as_secs() / SLOTS as u64)
+    }
+
+    fn has_room(&mut self, slot: u64) -> bool {
+        if self.queues.len() >= QUEUES_MAX && self.swept < slot {
+            self.swept = slot;
+            self.queues.retain(|_, ring| ring.last + SLOTS as u64 > slot);
+        }
+        self.queues.len() < QUEUES_MAX
+    }
+}
+
+/// The last slots of a queue.
+#[derive(Debug, Default)]
+struct Ring {
+    /// The newest one in which something happened.
+    last: u64,
+    slots: [Outcomes; SLOTS],
+}
+
+impl Ring {
+    fn add(&mut self, slot: u64, outcomes: Outcomes) {
+        // What is left of an earlier round.
+        for passed in (self.last + 1..=slot).rev().take(SLOTS) {
+            self.slots[place(passed)] = Outcomes::default();
+        }
+        self.last = self.last.max(slot);
+        self.slots[place(slot)] += outcomes;
+    }
+
+    fn sum(&self, slot: u64) -> Outcomes {
+        let first = (slot + 1).saturating_sub(SLOTS as u64);
+        (first..=slot.min(self.last)).map(|slot| self.slots[place(slot)]).sum()
+    }
+}
+
+const fn place(slot: u64) -> usize {
+    (slot % SLOTS as u64) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use convoy_base::clock::monotonic;
+
+    use super::*;
+
+    const ONE: Outcomes = Outcomes { delivered: 1, deferred: 0, bounced: 2 };
+
+    fn queue(name: &str) -> QueueName {
+        name.parse().unwrap()
+    }
+
+    #[test]
+    fn five_minutes_are_remembered() {
+        let (mut flow, start) = (Flow::default(), monotonic());
+        let at = |second| start + Duration::from_secs(second);
+        let delivered = |flow: &mut Flow, second| {
+            flow.lately(at(second)).first().map_or(0, |(_, outcomes)| outcomes.delivered)
+        };
+        for second in 0..1000 {
+            flow.add(at(second), &queue("a.example"), ONE);
+        }
+        for (second, expected) in [(999, 300), (1000, 290), (1150, 140), (1289, 10), (1290, 0)] {
+            assert_eq!(delivered(&mut flow, second), expected, "{second}");
+        }
+        // A long pause leaves nothing of the round before.
+        flow.add(at(5000), &queue("a.example"), ONE);
+        assert_eq!(flow.lately(at(5000)), [(queue("a.example"), ONE)]);
+    }
+
+    #[test]
+    fn queues_beyond_the_bound_are_counted_by_their_virtual_mta() {
+        let (mut flow, start) = (Flow::default(), monotonic());
+        for n in 0..QUEUES_MAX + 5 {
+            flow.add(start, &queue(&format!("d{n}.example/v")), ONE);
+        }
+        let others = |flow: &mut Flow, now| {
+            let found = flow.lately(now).into_iter().find(|(name, _)| name.domain == "*");
+            found.map(|(name, outcomes)| (name.vmta, outcomes.delivered))
+        };
+        assert_eq!(others(&mut flow, start), Some(("v".to_owned(), 5)));
+        // Quiet ones make room.
+        let later = start + LATELY;
+        flow.add(later, &queue("new.example/v"), ONE);
+        assert_eq!(flow.lately(later), [(queue("new.example/v"), ONE)]);
+        assert_eq!(flow.queues.len(), 1);
+    }
+}

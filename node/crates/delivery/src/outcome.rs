@@ -1,0 +1,10 @@
+//! The outcome of a delivery attempt: classification, retry schedule, and the result for the queue.
+
+pub(crate) mod classify;
+pub(crate) mod damaged_body;
+pub(crate) mod hold;
+pub(crate) mod in_flight;
+pub(crate) mod record;
+pub(crate) mod report;
+pub(crate) mod results;
+pub(crate) mod retry;

@@ -1,0 +1,99 @@
+//! Holds recipients whose result cannot be recorded, so that they are not sent again and again.
+//!
+//! This happens when the queue refuses a report as too large, and when [`MAX_UNKNOWN_ATTEMPTS`]
+//! attempts have ended without a recorded result, whatever the cause. An operator releases or
+//! deletes the recipients.
+
+use std::collections::HashMap;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{Locator, MessageId};
+use convoy_message::{Class, Status};
+use convoy_state::model::{RecipientResult, Report, UnknownAttempt, Waiting};
+use parking_lot::Mutex;
+
+use super::classify;
+use crate::context::Environment;
+use crate::destination::claims::Key;
+use crate::session::until_recorded;
+
+/// A recipient is held after so many attempts with an unknown result.
+pub(crate) const MAX_UNKNOWN_ATTEMPTS: u32 = 5;
+/// Recipients that [`UnknownAttempts`] remembers; with more, it starts over.
+const MAX_REMEMBERED: usize = 20_000;
+
+/// The attempts with an unknown result that this node has seen since its start. At cluster level 1
+/// the queue stores only the last one of a recipient, and no count.
+#[derive(Debug, Default)]
+pub(crate) struct UnknownAttempts(Mutex<HashMap<Key, (UnknownAttempt, u32)>>);
+
+impl UnknownAttempts {
+    /// Must this recipient be held instead of being sent once more?
+    pub(crate) fn are_too_many(&self, message: Locator, waiting: &Waiting) -> bool {
+        let Some(attempt) = waiting.unknown else { return false };
+        let (key, mut seen) = ((message, waiting.recipient), self.0.lock());
+        if seen.len() >= MAX_REMEMBERED && !seen.contains_key(&key) {
+            seen.clear();
+        }
+        let (last, count) = seen.entry(key).or_insert((attempt, 1));
+        if (last.term, last.at) < (attempt.term, attempt.at) {
+            (*last, *count) = (attempt, *count + 1);
+        }
+        attempt.count.max(*count) >= MAX_UNKNOWN_ATTEMPTS
+    }
+}
+
+/// Holds recipients with too many unknown results. False if this node can no longer record that.
+pub(crate) async fn after_unknown_results(
+    env: &Environment,
+    term: u64,
+    (locator, id): (Locator, MessageId),
+    recipients: &[Waiting],
+) -> bool {
+    let reason = format!(
+        "held: the results of {MAX_UNKNOWN_ATTEMPTS} or more attempts could not be recorded; the \
+         recipient may have received the message each time"
+    );
+    // It counts as an attempt, so that a late mark for an earlier one is ignored after a release.
+    let result = |waiting: &Waiting| RecipientResult {
+        counts_as_attempt: true,
+        ..held(waiting.recipient, reason.clone())
+    };
+    hold(env, term, Some(id), &Report::of(locator, recipients.iter().map(result).collect())).await
+}
+
+/// Holds the recipients of a report that the queue has refused as too large.
+pub(crate) async fn after_refusal(env: &Environment, term: u64, refused: &Report) -> bool {
+    let result = |result: &RecipientResult| {
+        let status = result.outcome.status;
+        let reason =
+            format!("held: the result of the last attempt ({status}) is too large to record");
+        held(result.recipient, reason)
+    };
+    let report = Report::of(refused.locator, refused.results.iter().map(result).collect());
+    let id = env.work.load(refused.locator).await.map(|stored| stored.envelope.id);
+    hold(env, term, id, &report).await
+}
+
+fn held(recipient: u16, reason: String) -> RecipientResult {
+    RecipientResult {
+        recipient,
+        outcome: classify::own(Class::Deferred, Status(4, 3, 0), reason),
+        next_due: Timestamp::now(),
+        counts_as_attempt: false,
+        moved_to: None,
+        record: None,
+    }
+}
+
+async fn hold(env: &Environment, term: u64, id: Option<MessageId>, report: &Report) -> bool {
+    let Some((id, first)) = id.zip(report.results.first()) else { return true };
+    let group = report.locator.group;
+    if until_recorded(env, group, term, || env.work.hold(term, report)).await.is_err() {
+        return false;
+    }
+    let (count, reason) = (report.results.len(), &first.outcome.reason);
+    tracing::error!("message {id}: {count} recipient(s) {reason}: mtactl show message {id}");
+    env.board.counters.count_unrecorded(count);
+    true
+}

@@ -1,0 +1,204 @@
+//! Accounting rows of attempts.
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::QueueName;
+use convoy_config::settings::DeliveryType;
+use convoy_config::{Config, DomainSettings};
+use convoy_message::headers::Headers;
+use convoy_message::{Class, Outcome, Record, RecordType, Status, TlsInfo};
+use convoy_state::codec;
+use convoy_state::model::{Stored, Waiting};
+use convoy_tls::policy::Situation;
+
+use super::classify::{NO_SUCH_DOMAIN, QUEUE_BOUNCED};
+use super::damaged_body;
+
+/// The way that an attempt took.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Path {
+    /// `smtp`, `discard`, `file`, `pipe` or `http-delivery`.
+    pub(crate) dlv_type: &'static str,
+    /// Local address of the connection. Where none came about it is what it was to be made from,
+    /// `0.0.0.0` if that is left to the system, as in PowerMTA's rows.
+    pub(crate) source_ip: String,
+    /// Remote address.
+    pub(crate) destination_ip: String,
+    /// Extensions that the server offered, comma separated.
+    pub(crate) esmtp: String,
+    /// When the connection was encrypted.
+    pub(crate) tls: Option<TlsInfo>,
+    /// What the certificate was worth, or why the connection is in clear; empty before that is
+    /// known.
+    pub(crate) verdict: &'static str,
+    /// What decided about encryption. Sessions are shared by messages that ask for more, or less.
+    pub(crate) situation: Option<Situation>,
+    /// Key exchange group.
+    pub(crate) group: &'static str,
+    /// The server passes on requests for delivery reports.
+    pub(crate) passes_dsn: bool,
+    /// The message has reached its destination; nobody delivers it further.
+    pub(crate) is_final: bool,
+}
+
+/// One attempt at one message.
+#[derive(Clone, Copy)]
+pub(crate) struct Attempt<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) settings: &'a DomainSettings,
+    pub(crate) stored: &'a Stored,
+    /// The message; empty when it could not be loaded.
+    pub(crate) body: &'a Bytes,
+    pub(crate) path: &'a Path,
+    pub(crate) now: Timestamp,
+}
+
+/// Is the row written at all?
+pub(crate) fn is_wanted(config: &Config, settings: &DomainSettings, kind: RecordType) -> bool {
+    config.wants_records(kind) && !settings.disable_acct_records.contains(&kind)
+}
+
+/// The type of row that an outcome has.
+const fn kind(outcome: &Outcome) -> RecordType {
+    match outcome.class {
+        Class::Delivered => RecordType::Delivery,
+        Class::Bounced => RecordType::Bounce,
+        Class::Deferred => RecordType::Transient,
+    }
+}
+
+/// The row for one recipient as the queue takes it, if some accounting file wants it.
+pub(crate) fn of(
+    attempt: &Attempt<'_>,
+    headers: Option<&Headers<'_>>,
+    waiting: &Waiting,
+    outcome: &Outcome,
+) -> Option<Bytes> {
+    let Attempt { config, settings, stored, body, path, now } = *attempt;
+    let discarded = path.dlv_type == "discard" && outcome.class == Class::Delivered;
+    let kind =
+        if discarded && discards_as_bounce(settings) { RecordType::Bounce } else { kind(outcome) };
+    if !is_wanted(config, settings, kind) {
+        return None;
+    }
+    let mut record = Record::of(kind, now, &stored.envelope, usize::from(waiting.recipient));
+    record.set_outcome(outcome);
+    if path.is_final && outcome.class == Class::Delivered {
+        record.dsn_action = "delivered".to_owned();
+    }
+    name_missing_way(&mut record, path, outcome);
+    name_bounced_queue(&mut record, outcome);
+    if damaged_body::is_cause_of(outcome) {
+        // No pattern may blame the address for a fault of the spool.
+        "other".clone_into(&mut record.bounce_cat);
+        record.dsn_status = format!("{} (message body damaged)", outcome.status);
+    } else if outcome.class != Class::Delivered {
+        record.bounce_cat = category(config, outcome);
+    } else if kind == RecordType::Delivery {
+        config.delivery_category().clone_into(&mut record.bounce_cat);
+    }
+    if config.server.track_time_first_attempt {
+        record.first_attempt_at = waiting.first_attempt_at.or(Some(now));
+    }
+    fill_path(&mut record, path);
+    if let Some(situation) = path.situation {
+        let applied = situation.applied_to(stored.envelope.require_tls);
+        applied.word().clone_into(&mut record.dlv_tls_policy);
+    }
+    if kind == RecordType::Delivery {
+        record.dlv_size = Some(body.len() as u64);
+    }
+    if let Some(headers) = headers {
+        record.headers = headers.values(config.accounting_headers(kind));
+    }
+    Some(codec::encode_record(record))
+}
+
+fn discards_as_bounce(settings: &DomainSettings) -> bool {
+    matches!(settings.delivery_type, DeliveryType::Discard { as_bounce: true })
+}
+
+/// PowerMTA's rows tell by the status why there is no way to a domain, and readers look for its words.
+fn name_missing_way(record: &mut Record, path: &Path, outcome: &Outcome) {
+    let Outcome { status, reply, reason, .. } = outcome;
+    if !reply.is_empty() {
+        return;
+    }
+    let words = match (status.1, status.2) {
+        (1, 2) if reason == NO_SUCH_DOMAIN => "bad destination system: no such domain",
+        (4, 4) => "unable to route: no mail hosts for domain",
+        // Name servers may also fail to tell who may send.
+        (4, 3) if path.destination_ip.is_empty() => "unable to route: dns lookup failure",
+        _ => return,
+    };
+    record.dsn_status = format!("{status} ({words})");
+    // Of a failed lookup there is more to say.
+    if *status != Status(4, 4, 3) {
+        record.dsn_diag.clear();
+    }
+}
+
+/// PowerMTA's rows tell a reply that was about the queue from one about the recipient.
+fn name_bounced_queue(record: &mut Record, outcome: &Outcome) {
+    if !outcome.reply.is_empty() && outcome.reason.starts_with(QUEUE_BOUNCED) {
+        record.dsn_diag = format!("x-pmta;bounce-queue;reply:{}", outcome.reply);
+    }
+}
+
+/// Patterns of bounce categories see the bare status, `;` and what the server said. Where none said
+/// anything they see the status alone, as in PowerMTA: in lists that were made for it, words like
+/// `refused` are those of servers. The words of this one count when no pattern knows the status.
+fn category(config: &Config, outcome: &Outcome) -> String {
+    let Outcome { status, reply, reason, .. } = outcome;
+    let category = if reply.is_empty() {
+        let by_status = config.bounce_category(&format!("{status};"));
+        let is_known = by_status != config.bounce_category("");
+        if is_known {
+            by_status
+        } else {
+            config.bounce_category(&format!("{status};x-pmta;{reason}"))
+        }
+    } else {
+        config.bounce_category(&format!("{status};smtp;{reply}"))
+    };
+    category.to_owned()
+}
+
+fn fill_path(record: &mut Record, path: &Path) {
+    path.dlv_type.clone_into(&mut record.dlv_type);
+    record.dlv_source_ip.clone_from(&path.source_ip);
+    record.dlv_destination_ip.clone_from(&path.destination_ip);
+    record.dlv_esmtp_available.clone_from(&path.esmtp);
+    path.verdict.clone_into(&mut record.dlv_tls_verdict);
+    if let Some(situation) = path.situation {
+        situation.applied_to(situation.require).word().clone_into(&mut record.dlv_tls_policy);
+    }
+    path.group.clone_into(&mut record.dlv_tls_group);
+    if let Some(tls) = &path.tls {
+        record.dlv_tls_protocol.clone_from(&tls.protocol);
+        record.dlv_tls_cipher.clone_from(&tls.cipher);
+    }
+}
+
+/// The row for a failure that concerned a whole queue, if some accounting file wants it.
+pub(crate) fn of_queue(
+    config: &Config,
+    settings: &DomainSettings,
+    queue: &QueueName,
+    path: &Path,
+    outcome: &Outcome,
+    now: Timestamp,
+) -> Option<Record> {
+    let kind = RecordType::TransientQueue;
+    if !is_wanted(config, settings, kind) {
+        return None;
+    }
+    let mut record = Record::new(kind, now);
+    record.set_outcome(outcome);
+    name_missing_way(&mut record, path, outcome);
+    record.dsn_action.clear();
+    fill_path(&mut record, path);
+    record.vmta.clone_from(&queue.vmta);
+    record.queue = queue.to_string();
+    Some(record)
+}

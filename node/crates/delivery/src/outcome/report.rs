@@ -1,0 +1,262 @@
+//! What an attempt tells the queue: results with their rows, and the notices that they cause
+//! (RFC 3461 5 and 6).
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{DEFAULT_VMTA, MessageId, QueueName};
+use convoy_config::{Config, DomainSettings};
+use convoy_message::address::{Address, ReversePath};
+use convoy_message::dsn::{self, Kind, Notice, Reported, Wording};
+use convoy_message::{
+    BodyType, Class, Envelope, Notify, Origin, Outcome, Recipient, RecordType, RequireTls, Ret,
+};
+use convoy_state::model::{RecipientResult, Stored, Submission, Waiting};
+
+use super::classify;
+use super::record::Attempt;
+use super::results::{Pending, Results};
+use super::retry::{self, Next};
+
+/// The result of an attempt for one recipient.
+#[derive(Clone, Debug)]
+pub(crate) struct Tried<'a> {
+    pub(crate) waiting: &'a Waiting,
+    pub(crate) outcome: Outcome,
+    /// The attempt reached the recipient's own transaction.
+    pub(crate) counts: bool,
+}
+
+/// The reports of an attempt: one for each kind of notice that it causes, and more where they would
+/// be too large. `jitter` is from 0 to 1.
+pub(crate) fn reports<'a>(
+    attempt: &Attempt<'a>,
+    tried: Vec<Tried<'a>>,
+    jitter: f64,
+) -> Results<'a> {
+    let pending = |tried: Tried<'a>| {
+        let row_for = Some(tried.waiting);
+        let result = result(attempt, tried, jitter);
+        Pending { dsn: notice_kind(attempt, &result), result, row_for }
+    };
+    Results::new(attempt, tried.into_iter().map(pending).collect())
+}
+
+/// The copy for `bcc-upon-delivery`, one for all to whom the attempt has delivered. There is none of
+/// what this server writes itself, copies above all, and none where only their reader got the message.
+pub(crate) fn bcc_copy(attempt: &Attempt<'_>, results: &[RecipientResult]) -> Option<Submission> {
+    let envelope = &attempt.stored.envelope;
+    // Configurations are checked.
+    let to = Address::parse(attempt.settings.bcc_upon_delivery.as_deref()?).ok()?;
+    let mailbox = to.mailbox();
+    let is_another = |result: &RecipientResult| {
+        let address = &envelope.recipients[usize::from(result.recipient)].address;
+        result.outcome.class == Class::Delivered && address.mailbox() != mailbox
+    };
+    let is_due = envelope.origin != Origin::Internal && results.iter().any(is_another);
+    is_due.then(|| copy(attempt, &to))
+}
+
+/// The message once more. Nobody hears what becomes of it: its sender does not know of it.
+fn copy(attempt: &Attempt<'_>, to: &Address) -> Submission {
+    let Attempt { config, stored: Stored { envelope, .. }, body, now, .. } = *attempt;
+    let id = MessageId::new(now, rand::random());
+    let own = notice_envelope(config, to, id, &Bytes::new(), now);
+    let envelope = Envelope {
+        size_bytes: body.len() as u64,
+        body_type: envelope.body_type,
+        smtputf8: envelope.smtputf8 || own.smtputf8,
+        require_tls: notice_needs(envelope.require_tls),
+        dated_when_sent: envelope.dated_when_sent,
+        ..own
+    };
+    Submission { envelope, body: body.clone(), records: vec![] }
+}
+
+/// Does some accounting file want fields of messages with the rows of an attempt?
+pub(crate) fn needs_headers(config: &Config) -> bool {
+    let kinds = [RecordType::Delivery, RecordType::Bounce, RecordType::Transient];
+    kinds.into_iter().any(|kind| !config.accounting_headers(kind).is_empty())
+}
+
+/// The result as the queue takes it, still without its row; an attempt that was the last one bounces.
+fn result(attempt: &Attempt<'_>, tried: Tried<'_>, jitter: f64) -> RecipientResult {
+    let Tried { waiting, mut outcome, counts } = tried;
+    let mut next_due = attempt.now;
+    if outcome.class == Class::Deferred {
+        let attempts = waiting.attempts.saturating_add(u32::from(counts));
+        let envelope = &attempt.stored.envelope;
+        let end = retry::expires_at(attempt.settings, envelope);
+        let limits = (end, envelope.schedule.as_deref());
+        match retry::recipient(attempt.settings, attempt.now, limits, attempts, jitter) {
+            Next::Retry(at) => next_due = at,
+            Next::Expired => outcome = classify::expired(Some(&outcome)),
+        }
+    }
+    RecipientResult {
+        recipient: waiting.recipient,
+        record: None,
+        outcome,
+        next_due,
+        counts_as_attempt: counts,
+        moved_to: None,
+    }
+}
+
+/// May the sender get notices?
+fn may_be_told(attempt: &Attempt<'_>) -> bool {
+    let envelope = &attempt.stored.envelope;
+    // It would come back here, be read, and make a second row of the same delivery.
+    let would_end =
+        |to: &Address| attempt.config.processors.end_notices_to(to.local(), &to.domain_key());
+    let wants = |to: &Address| settings_of(attempt.config, to).deliver_local_dsn;
+    let sender = envelope.sender.address().filter(|_| !envelope.suppress_dsn);
+    sender.is_some_and(|to| !would_end(to) && wants(to))
+}
+
+/// The settings of the domain of a sender.
+fn settings_of(config: &Config, sender: &Address) -> Arc<DomainSettings> {
+    config.queue(&sender.domain_key(), DEFAULT_VMTA)
+}
+
+/// The kind of notice that a result causes.
+fn notice_kind(attempt: &Attempt<'_>, result: &RecipientResult) -> Option<Kind> {
+    let envelope = &attempt.stored.envelope;
+    let notify = envelope.recipients[usize::from(result.recipient)].notify;
+    let kind = match result.outcome.class {
+        Class::Bounced if notify.failure() => Kind::Failure,
+        Class::Delivered if notify.success() && !attempt.path.passes_dsn => Kind::Success,
+        Class::Deferred if notify.delay() && is_late(attempt, result.next_due) => Kind::Delay,
+        Class::Bounced | Class::Delivered | Class::Deferred => return None,
+    };
+    may_be_told(attempt).then_some(kind)
+}
+
+/// Tells of those among these recipients whose sender wants to hear of delays. Nothing was tried for
+/// them, and they stay in their place.
+pub(crate) fn delay<'a>(
+    attempt: &Attempt<'a>,
+    recipients: &[u16],
+    outcome: &Outcome,
+) -> Results<'a> {
+    let Stored { envelope, waiting, .. } = attempt.stored;
+    let asks = |waiting: &&Waiting| {
+        let number = waiting.recipient;
+        recipients.contains(&number) && envelope.recipients[usize::from(number)].notify.delay()
+    };
+    let result = |waiting: &Waiting| RecipientResult {
+        recipient: waiting.recipient,
+        outcome: outcome.clone(),
+        next_due: waiting.due,
+        counts_as_attempt: false,
+        moved_to: None,
+        record: None,
+    };
+    let pending =
+        |waiting| Pending { result: result(waiting), row_for: None, dsn: Some(Kind::Delay) };
+    let told = may_be_told(attempt).then(|| waiting.iter().filter(asks).map(pending).collect());
+    Results::new(attempt, told.unwrap_or_default())
+}
+
+/// True in the last attempt before the message has waited for another interval: so there is one
+/// notice per interval, without a memory of those sent.
+fn is_late(attempt: &Attempt<'_>, next_due: Timestamp) -> bool {
+    let Some(interval) = attempt.settings.notify_of_delay_every else { return false };
+    let received_at = attempt.stored.envelope.received_at;
+    let intervals = |at: Timestamp| at.since(received_at).as_millis() / interval.as_millis();
+    intervals(attempt.now) < intervals(next_due)
+}
+
+/// The DSN of `kind` about `results`.
+pub(crate) fn notice(
+    attempt: &Attempt<'_>,
+    kind: Kind,
+    results: &[RecipientResult],
+) -> Option<Submission> {
+    let Attempt { config, settings, stored, body, path, now } = *attempt;
+    let sender = stored.envelope.sender.address()?;
+    let id = MessageId::new(now, rand::random());
+    let outcomes: Vec<_> = results.iter().map(|one| told(settings, &one.outcome)).collect();
+    let reported = results.iter().zip(&outcomes).map(|(result, outcome)| Reported {
+        recipient: usize::from(result.recipient),
+        outcome,
+        final_delivery: path.is_final,
+    });
+    let words = &config.server.failure_notice;
+    let text = dsn::compose(&Notice {
+        kind,
+        id,
+        envelope: &stored.envelope,
+        reported: reported.collect(),
+        original: body,
+        host_name: &config.server.host_name,
+        from: config.server.dsn_from.as_deref(),
+        default_return: Ret::Headers,
+        at: now,
+        give_up_at: (kind == Kind::Delay).then(|| retry::expires_at(settings, &stored.envelope)),
+        wording: Wording {
+            from: words.from.as_deref(),
+            subject: words.subject.as_deref(),
+            body: words.body.as_deref(),
+            retry_after: settings.retry_after.first().copied().unwrap_or_default(),
+            bounce_after: settings.bounce_after,
+        },
+        is_plain: settings_of(config, sender).plain_notices,
+    });
+    let body = Bytes::from(text);
+    Some(Submission {
+        envelope: Envelope {
+            require_tls: notice_needs(stored.envelope.require_tls),
+            ..notice_envelope(config, sender, id, &body, now)
+        },
+        body,
+        records: vec![],
+    })
+}
+
+/// What the sender hears of an outcome: `replace-smtp-421-service-response`.
+fn told<'a>(settings: &DomainSettings, outcome: &'a Outcome) -> Cow<'a, Outcome> {
+    if !settings.replace_smtp_421_service_response || !outcome.reply.starts_with("421") {
+        return Cow::Borrowed(outcome);
+    }
+    Cow::Owned(Outcome { reply: "421 service unavailable".to_owned(), ..outcome.clone() })
+}
+
+/// The envelope of a mail of our own to one address.
+pub(crate) fn notice_envelope(
+    config: &Config,
+    to: &Address,
+    id: MessageId,
+    body: &Bytes,
+    now: Timestamp,
+) -> Envelope {
+    let domain = config.queue_domain(&to.domain_key(), DEFAULT_VMTA);
+    let recipient = Recipient {
+        address: to.clone(),
+        notify: Notify::Never,
+        orcpt: None,
+        queue: QueueName { domain, vmta: DEFAULT_VMTA.to_owned() },
+    };
+    let body_type = if body.is_ascii() { BodyType::SevenBit } else { BodyType::EightBitMime };
+    Envelope {
+        size_bytes: body.len() as u64,
+        body_type,
+        smtputf8: !to.is_ascii(),
+        suppress_dsn: true,
+        ..Envelope::new(id, now, ReversePath::Null, vec![recipient])
+    }
+}
+
+/// A notice tells of the message that it is about, and is protected like it (RFC 8689 5). That
+/// the message might pass where a policy is broken says nothing about the way back.
+const fn notice_needs(message: RequireTls) -> RequireTls {
+    match message {
+        RequireTls::Required => RequireTls::Required,
+        RequireTls::Unasked | RequireTls::NotRequired => RequireTls::Unasked,
+    }
+}
+
+#[cfg(test)]
+mod tests;

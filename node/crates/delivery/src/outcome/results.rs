@@ -1,0 +1,110 @@
+//! The results of an attempt, turned into reports one at a time.
+//!
+//! Every accounting row repeats the logged headers of its message, so the rows of one attempt can be
+//! thousands of times larger than the message. Rows and DSNs are therefore built only for the next
+//! report, which ends at [`SPLIT_BYTES`]. A recipient's outcome, row and DSN are always in the same
+//! report.
+
+use std::collections::VecDeque;
+
+use convoy_base::id::Locator;
+use convoy_config::Config;
+use convoy_message::RecordType;
+use convoy_message::dsn::Kind;
+use convoy_message::headers::Headers;
+use convoy_state::codec::entry_size::{SPLIT_BYTES, result_bytes};
+use convoy_state::model::{RecipientResult, Report, Waiting};
+
+use super::record::{self, Attempt};
+use super::report;
+
+/// An attempt whose rows have more bytes of logged headers than this counts as large.
+const LARGE_BYTES: usize = 256 << 10;
+
+/// A result that is in no report yet.
+pub(crate) struct Pending<'a> {
+    pub(crate) result: RecipientResult,
+    /// The recipient, if the result has an accounting row that is not built yet.
+    pub(crate) row_for: Option<&'a Waiting>,
+    /// The DSN that it causes.
+    pub(crate) dsn: Option<Kind>,
+}
+
+/// An iterator over the reports of one attempt at one message.
+pub(crate) struct Results<'a> {
+    attempt: Attempt<'a>,
+    headers: Option<Headers<'a>>,
+    /// Results that cause the same kind of DSN are adjacent.
+    pending: VecDeque<Pending<'a>>,
+    /// No report has the copy for `bcc-upon-delivery` yet.
+    lacks_copy: bool,
+}
+
+impl<'a> Results<'a> {
+    pub(crate) fn new(attempt: &Attempt<'a>, mut pending: Vec<Pending<'a>>) -> Self {
+        pending.sort_by_key(|one| match one.dsn {
+            None => 0,
+            Some(Kind::Failure) => 1,
+            Some(Kind::Delay) => 2,
+            Some(Kind::Success) => 3,
+        });
+        let headers = report::needs_headers(attempt.config).then(|| Headers::parse(attempt.body));
+        Self { attempt: *attempt, headers, pending: pending.into(), lacks_copy: true }
+    }
+
+    pub(crate) const fn locator(&self) -> Locator {
+        self.attempt.stored.locator
+    }
+
+    /// The results that are in no report yet, without their accounting rows.
+    pub(crate) fn remaining(&self) -> impl Iterator<Item = &RecipientResult> {
+        self.pending.iter().map(|one| &one.result)
+    }
+
+    pub(crate) fn is_large(&self) -> bool {
+        is_large(self.attempt.config, self.attempt.body, self.pending.len())
+    }
+
+    /// Takes the next results that cause `dsn`, with their rows, up to the size limit.
+    fn take_run(&mut self, dsn: Option<Kind>) -> Vec<RecipientResult> {
+        let (mut run, mut bytes) = (Vec::new(), 0);
+        while let Some(next) = self.pending.front_mut().filter(|next| next.dsn == dsn) {
+            if let Some(waiting) = next.row_for.take() {
+                let (headers, outcome) = (self.headers.as_ref(), &next.result.outcome);
+                next.result.record = record::of(&self.attempt, headers, waiting, outcome);
+            }
+            bytes += result_bytes(&next.result);
+            if bytes > SPLIT_BYTES && !run.is_empty() {
+                break;
+            }
+            run.extend(self.pending.pop_front().map(|one| one.result));
+        }
+        run
+    }
+}
+
+impl Iterator for Results<'_> {
+    type Item = Report;
+
+    fn next(&mut self) -> Option<Report> {
+        let dsn = self.pending.front()?.dsn;
+        let results = self.take_run(dsn);
+        let notice = dsn.and_then(|kind| report::notice(&self.attempt, kind, &results));
+        let copy = self.lacks_copy.then(|| report::bcc_copy(&self.attempt, &results)).flatten();
+        self.lacks_copy &= copy.is_none();
+        Some(Report { locator: self.locator(), results, notice, copy })
+    }
+}
+
+/// Do the logged headers of `message` make the rows of so many recipients large?
+pub(crate) fn is_large(config: &Config, message: &[u8], recipients: usize) -> bool {
+    if recipients < 2 || !report::needs_headers(config) {
+        return false;
+    }
+    let headers = Headers::parse(message);
+    let kinds = [RecordType::Delivery, RecordType::Bounce, RecordType::Transient];
+    kinds.into_iter().any(|kind| {
+        let logged = headers.values(config.accounting_headers(kind));
+        logged.iter().map(|(_, value)| value.len()).sum::<usize>() * recipients > LARGE_BYTES
+    })
+}

@@ -1,0 +1,513 @@
+//! One connection, straight or through another node, in clear or in TLS, and the loop between it
+//! and the protocol machine.
+
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use convoy_base::clock::lazy_timer::Alarm;
+use convoy_base::clock::{Instant, monotonic};
+use convoy_smtp::client::{Client, Event};
+use convoy_tls as tls;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio_rustls::client::TlsStream;
+
+use super::egress::{self, Io};
+use crate::backoff::reply_matcher::{Ear, Order};
+use crate::observe::trace::Dialogue;
+
+const READ_BYTES: usize = 4096;
+/// Small pieces are joined up to this size, so that a group of commands is one write.
+const JOIN_BYTES: usize = 16 * 1024;
+
+/// Why there is no connection, as a phrase.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ConnectError {
+    /// The source address cannot be used.
+    #[error("{0}")]
+    Source(String),
+    /// The server cannot be reached.
+    #[error("{0}")]
+    Server(String),
+}
+
+/// Connects, from `source` if that is given.
+pub async fn connect(
+    address: SocketAddr,
+    source: Option<IpAddr>,
+    timeout: Duration,
+) -> Result<TcpStream, ConnectError> {
+    let connecting = async {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
+        let failed = |error: io::Error| ConnectError::Server(error.to_string());
+        let socket = socket.map_err(failed)?;
+        if let Some(source) = source {
+            socket.bind(SocketAddr::new(source, 0)).map_err(|error| {
+                ConnectError::Source(format!("cannot send from {source}: {}", phrase(&error)))
+            })?;
+        }
+        let connected = socket.connect(address).await;
+        let stream = connected.map_err(|error| ConnectError::Server(phrase(&error)))?;
+        // Groups of commands are joined here already.
+        stream.set_nodelay(true).map_err(failed)?;
+        Ok(stream)
+    };
+    let connected = tokio::time::timeout(timeout, connecting).await;
+    connected.unwrap_or_else(|_| Err(ConnectError::Server("connection timed out".to_owned())))
+}
+
+/// An error without the system's number.
+pub fn phrase(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::Other => error.to_string(),
+        kind => tls_error(error).map_or_else(|| kind.to_string(), tls::phrase),
+    }
+}
+
+/// What the library of TLS has to say, if it is the origin of an error.
+fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+/// The bytes of a connection.
+pub(crate) enum Wire {
+    Straight(TcpStream),
+    /// Through the node that has the source address.
+    Tunnel {
+        stream: Box<dyn Io>,
+        /// Set when the way to the server is lost, and not the server.
+        cut: Arc<AtomicBool>,
+    },
+}
+
+impl Wire {
+    pub(crate) fn tunnel(stream: Box<dyn Io>) -> Self {
+        Self::Tunnel { stream, cut: Arc::default() }
+    }
+
+    fn cut(&self) -> Option<Arc<AtomicBool>> {
+        match self {
+            Self::Straight(_) => None,
+            Self::Tunnel { cut, .. } => Some(Arc::clone(cut)),
+        }
+    }
+}
+
+/// Remembers whether an error is one of the way to the server.
+fn noted<T>(result: Poll<io::Result<T>>, cut: &AtomicBool) -> Poll<io::Result<T>> {
+    if let Poll::Ready(Err(error)) = &result
+        && egress::is_cut(error)
+    {
+        cut.store(true, Ordering::Relaxed);
+    }
+    result
+}
+
+impl AsyncRead for Wire {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Straight(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Self::Tunnel { stream, cut } => noted(Pin::new(stream).poll_read(cx, buffer), cut),
+        }
+    }
+}
+
+impl AsyncWrite for Wire {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Straight(stream) => Pin::new(stream).poll_write(cx, bytes),
+            Self::Tunnel { stream, cut } => noted(Pin::new(stream).poll_write(cx, bytes), cut),
+        }
+    }
+
+    /// TLS has each record in memory of its own. Without this, each would be a write of its own.
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Straight(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+            Self::Tunnel { stream, cut } => {
+                noted(Pin::new(stream).poll_write_vectored(cx, slices), cut)
+            }
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        match self {
+            Self::Straight(stream) => stream.is_write_vectored(),
+            Self::Tunnel { stream, .. } => stream.is_write_vectored(),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Straight(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Tunnel { stream, cut } => noted(Pin::new(stream).poll_flush(cx), cut),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Straight(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Tunnel { stream, cut } => noted(Pin::new(stream).poll_shutdown(cx), cut),
+        }
+    }
+}
+
+/// A connection.
+pub(crate) enum Stream {
+    Clear(Wire),
+    Tls(Box<TlsStream<Wire>>),
+    /// Given away, or closed.
+    None,
+}
+
+impl Stream {
+    fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self {
+            Self::Clear(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Self::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Self::None => Poll::Ready(Ok(())),
+        }
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        match self {
+            Self::Clear(stream) => Pin::new(stream).poll_write(cx, bytes),
+            Self::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
+            Self::None => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+        }
+    }
+
+    fn poll_write_vectored(
+        &mut self,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self {
+            Self::Clear(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+            Self::None => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+        }
+    }
+
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self {
+            Self::Clear(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
+            Self::None => Poll::Ready(Ok(())),
+        }
+    }
+}
+
+/// Bytes that go out in one write: small pieces are joined, and a large one stays as it is among them.
+#[derive(Default)]
+struct Unsent {
+    before: BytesMut,
+    large: Bytes,
+    /// Empty where nothing is large.
+    after: BytesMut,
+}
+
+impl Unsent {
+    fn is_empty(&self) -> bool {
+        self.before.is_empty() && self.large.is_empty()
+    }
+
+    /// Does whatever comes next fit in?
+    fn has_room(&self) -> bool {
+        self.large.is_empty() && self.before.len() < JOIN_BYTES
+    }
+
+    /// Does a small piece fit in behind the large one?
+    fn has_room_behind(&self) -> bool {
+        !self.large.is_empty() && self.after.len() < JOIN_BYTES
+    }
+
+    fn push(&mut self, bytes: Bytes) {
+        if !self.large.is_empty() {
+            self.after.extend_from_slice(&bytes);
+        } else if bytes.len() < JOIN_BYTES {
+            self.before.extend_from_slice(&bytes);
+        } else {
+            self.large = bytes;
+        }
+    }
+
+    fn slices(&self) -> [IoSlice<'_>; 3] {
+        [&self.before[..], &self.large[..], &self.after[..]].map(IoSlice::new)
+    }
+
+    /// So many bytes are written.
+    fn advance(&mut self, count: usize) {
+        let of_before = count.min(self.before.len());
+        let of_large = (count - of_before).min(self.large.len());
+        self.before.advance(of_before);
+        self.large.advance(of_large);
+        self.after.advance(count - of_before - of_large);
+        if of_large > 0 && self.large.is_empty() {
+            // What is left of it would keep the whole message.
+            self.large = Bytes::new();
+            std::mem::swap(&mut self.before, &mut self.after);
+        }
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>, stream: &mut Stream) -> Poll<io::Result<usize>> {
+        let written = if self.large.is_empty() {
+            stream.poll_write(cx, &self.before)
+        } else {
+            stream.poll_write_vectored(cx, &self.slices())
+        };
+        let count = ready!(written)?;
+        self.advance(count);
+        Poll::Ready(Ok(count))
+    }
+}
+
+/// What happened on the connection.
+enum Progress {
+    Read(usize),
+    /// All that was to be sent is sent.
+    Sent,
+    Closed(String),
+    /// The deadline of the machine has passed.
+    TooLate,
+}
+
+/// Drives a [`Client`] over a [`Stream`].
+pub(crate) struct Driver {
+    pub(crate) client: Client,
+    pub(crate) stream: Stream,
+    pub(crate) dialogue: Arc<Dialogue>,
+    /// Bytes received and sent, for the log.
+    pub(crate) bytes_in: u64,
+    pub(crate) bytes_out: u64,
+    unsent: Unsent,
+    unflushed: bool,
+    /// Writing failed: what the server still says is read, to learn why.
+    cannot_write: Option<String>,
+    /// Of a tunnel: is the way to the server lost?
+    cut: Option<Arc<AtomicBool>>,
+    /// Looks for patterns in what the server answers.
+    pub(crate) ear: Option<Ear>,
+    alarm: Alarm,
+    input: Box<[u8; READ_BYTES]>,
+}
+
+impl Driver {
+    pub(crate) fn new(client: Client, wire: Wire, dialogue: Arc<Dialogue>) -> Self {
+        Self {
+            client,
+            dialogue,
+            bytes_in: 0,
+            bytes_out: 0,
+            unsent: Unsent::default(),
+            unflushed: false,
+            cannot_write: None,
+            cut: wire.cut(),
+            stream: Stream::Clear(wire),
+            ear: None,
+            alarm: Alarm::default(),
+            input: Box::new([0; READ_BYTES]),
+        }
+    }
+
+    /// Was the way to the server lost, and not the server?
+    pub(crate) fn is_cut(&self) -> bool {
+        self.cut.as_ref().is_some_and(|cut| cut.load(Ordering::Relaxed))
+    }
+
+    /// Waits for the next event. Nothing is lost when the future is dropped.
+    pub(crate) async fn event(&mut self) -> Event {
+        let mut now = monotonic();
+        loop {
+            self.gather(now);
+            self.show();
+            self.listen();
+            if let Some(event) = self.client.poll() {
+                return event;
+            }
+            let progress = poll_fn(|cx| self.poll_progress(cx)).await;
+            now = monotonic();
+            match progress {
+                Progress::Read(count) => {
+                    self.bytes_in += count as u64;
+                    self.client.receive(now, &self.input[..count]);
+                }
+                Progress::Sent => self.client.transmitted(now),
+                Progress::Closed(cause) => self.client.connection_closed(&cause),
+                Progress::TooLate => self.client.expire(now),
+            }
+        }
+    }
+
+    /// Sends QUIT and waits a little for the end. A transaction that has begun ends with the connection.
+    pub(crate) async fn quit(&mut self) {
+        if !self.client.may_quit() {
+            self.stream = Stream::None;
+            return;
+        }
+        self.client.quit(monotonic());
+        while !matches!(self.event().await, Event::Closed | Event::Failed(_)) {}
+    }
+
+    /// Takes from the machine what can go out in one write.
+    fn gather(&mut self, now: Instant) {
+        while self.unsent.has_room() {
+            let Some(bytes) = self.client.transmit(now) else { return };
+            self.unsent.push(bytes);
+        }
+        // The end of a message, and the commands of the next one.
+        while self.unsent.has_room_behind()
+            && let Some(bytes) = self.client.transmit_short(JOIN_BYTES)
+        {
+            self.unsent.push(bytes);
+        }
+    }
+
+    /// Shows new lines of the dialogue.
+    pub(crate) fn show(&mut self) {
+        while let Some(line) = self.client.take_line() {
+            self.dialogue.line(&line);
+        }
+    }
+
+    /// Lets the ear hear what the server has answered.
+    fn listen(&mut self) {
+        while let Some((phase, answer)) = self.client.take_reply() {
+            if let Some(ear) = &mut self.ear {
+                ear.hear(phase, &answer);
+            }
+        }
+    }
+
+    /// What a reply asks of the session, by its pattern.
+    pub(crate) fn order(&self) -> Option<&Order> {
+        self.ear.as_ref().and_then(Ear::order)
+    }
+
+    fn poll_progress(&mut self, cx: &mut Context<'_>) -> Poll<Progress> {
+        match self.poll_exchange(cx) {
+            Poll::Pending => {
+                let deadline = self.client.deadline();
+                self.alarm.poll_until(cx, deadline).map(|()| Progress::TooLate)
+            }
+            ready @ Poll::Ready(_) => ready,
+        }
+    }
+
+    /// Reads and writes at the same time: a server may refuse a message while it is being sent.
+    fn poll_exchange(&mut self, cx: &mut Context<'_>) -> Poll<Progress> {
+        let mut buffer = ReadBuf::new(self.input.as_mut_slice());
+        match self.stream.poll_read(cx, &mut buffer) {
+            Poll::Ready(Ok(())) if buffer.filled().is_empty() => {
+                let cause = self.cannot_write.take().unwrap_or_default();
+                return Poll::Ready(Progress::Closed(cause));
+            }
+            Poll::Ready(Ok(())) => return Poll::Ready(Progress::Read(buffer.filled().len())),
+            // TLS that ends without saying so is still only an end.
+            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                return Poll::Ready(Progress::Closed(String::new()));
+            }
+            Poll::Ready(Err(error)) => return Poll::Ready(Progress::Closed(phrase(&error))),
+            Poll::Pending => {}
+        }
+        if self.cannot_write.is_some() {
+            return Poll::Pending;
+        }
+        match ready!(self.poll_send(cx)) {
+            Ok(true) => Poll::Ready(Progress::Sent),
+            Ok(false) => Poll::Pending,
+            Err(error) => {
+                self.cannot_write = Some(phrase(&error));
+                cx.waker().wake_by_ref();
+                Poll::Pending
+            }
+        }
+    }
+
+    /// Writes and flushes; true when that finished something.
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
+        while !self.unsent.is_empty() {
+            let count = ready!(self.unsent.poll_write(cx, &mut self.stream))?;
+            self.sent(count);
+        }
+        if !self.unflushed {
+            return Poll::Ready(Ok(false));
+        }
+        ready!(self.stream.poll_flush(cx))?;
+        self.unflushed = false;
+        Poll::Ready(Ok(true))
+    }
+
+    const fn sent(&mut self, count: usize) {
+        self.bytes_out += count as u64;
+        self.unflushed = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn records_go_out_together() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let records = [&b"one"[..], b"two", b"three"].map(IoSlice::new);
+        assert_eq!(Wire::Straight(stream).write_vectored(&records).await.unwrap(), 11);
+    }
+
+    #[test]
+    fn small_pieces_go_out_with_a_large_one_and_in_their_order() {
+        let (large, dot) = (vec![b'x'; JOIN_BYTES], b".\r\n".to_vec());
+        let expected = [&b"A: 1\r\n"[..], &large, &dot, b"MAIL", &large].concat();
+        for most in [999, JOIN_BYTES, JOIN_BYTES + 7, usize::MAX] {
+            let (mut unsent, mut sent) = (Unsent::default(), Vec::new());
+            let all = |unsent: &Unsent| unsent.slices().map(|slice| slice.to_vec()).concat();
+            let mut write = |unsent: &mut Unsent| {
+                while !unsent.is_empty() {
+                    let all = all(unsent);
+                    let count = all.len().min(most);
+                    sent.extend_from_slice(&all[..count]);
+                    unsent.advance(count);
+                }
+            };
+            unsent.push(Bytes::from_static(b"A: 1\r\n"));
+            unsent.push(large.clone().into());
+            assert!(!unsent.has_room() && unsent.has_room_behind());
+            unsent.push(dot.clone().into());
+            assert_eq!(all(&unsent).len(), 6 + JOIN_BYTES + 3, "one write");
+            write(&mut unsent);
+            assert!(unsent.has_room() && !unsent.has_room_behind());
+            unsent.push(Bytes::from_static(b"MAIL"));
+            unsent.push(large.clone().into());
+            write(&mut unsent);
+            assert!(sent == expected, "{most} at a time");
+        }
+    }
+}

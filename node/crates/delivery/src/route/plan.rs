@@ -1,0 +1,145 @@
+//! Where the mail of a queue goes, and from which address.
+
+use std::net::IpAddr;
+
+use convoy_base::id::DEFAULT_VMTA;
+use convoy_config::settings::{BounceUponNoMx, RouteHost, RouteTarget, SourceHost};
+use convoy_config::{Config, DomainSettings};
+use convoy_dns::Resolve;
+use convoy_dns::mx_route::{self, Candidate, Hop, RouteError, Sender, Target};
+
+use super::egress::Egress;
+
+/// The source addresses of a virtual MTA; empty leaves the choice to the system. None when there
+/// is no such virtual MTA.
+pub(crate) fn sources<'a>(config: &'a Config, vmta: &str) -> Option<&'a [SourceHost]> {
+    let found = config.vmtas.get(vmta)?;
+    let of_server = vmta == DEFAULT_VMTA && found.source_hosts.is_empty();
+    Some(if of_server { &config.server.source_hosts } else { &found.source_hosts })
+}
+
+/// Can a virtual MTA send now, from this node or another? Without addresses of its own it sends
+/// from whatever the system has. Through a proxy every node can send; while all proxies are down
+/// its mail waits for them, and does not go on by others.
+pub(crate) fn can_send(config: &Config, vmta: &str, egress: &dyn Egress) -> bool {
+    let lives =
+        |source: &SourceHost| source.way.is_some() || egress.places(source.address).is_somewhere();
+    sources(config, vmta).is_some_and(|sources| sources.is_empty() || sources.iter().any(lives))
+}
+
+/// The sources for a connection to `to`: those of its family.
+pub(crate) fn of_family(sources: &[SourceHost], to: IpAddr) -> Vec<&SourceHost> {
+    sources.iter().filter(|source| source.address.is_ipv4() == to.is_ipv4()).collect()
+}
+
+/// The name for EHLO.
+pub(crate) fn helo(config: &Config, vmta: &str, source: Option<&SourceHost>) -> String {
+    let of_source = source.and_then(|source| source.host_name.as_ref());
+    let of_vmta = || config.vmtas.get(vmta).and_then(|vmta| vmta.host_name.as_ref());
+    of_source.or_else(of_vmta).unwrap_or(&config.server.host_name).clone()
+}
+
+/// Candidates in the order in which they are to be tried: those of the settings, or the exchangers of
+/// the domain.
+pub(crate) async fn plan(
+    resolver: &dyn Resolve,
+    config: &Config,
+    settings: &DomainSettings,
+    domain: &str,
+    sources: &[SourceHost],
+) -> Result<Vec<Candidate>, RouteError> {
+    let needs_mx =
+        settings.smtp_hosts.is_empty() && settings.bounce_upon_no_mx == BounceUponNoMx::Always;
+    let sender = Sender { needs_mx, ..sender(config, sources) };
+    let seed = rand::random();
+    let port = settings.default_smtp_port;
+    if settings.smtp_hosts.is_empty() {
+        mx_route::plan(resolver, domain, port, &sender, seed).await
+    } else {
+        let hop = |host: &RouteHost| Hop {
+            target: target(&host.target),
+            port: host.port.unwrap_or(port),
+        };
+        let levels: Vec<Vec<Hop>> =
+            settings.smtp_hosts.iter().map(|level| level.iter().map(hop).collect()).collect();
+        mx_route::plan_hosts(resolver, &levels, &sender, seed).await
+    }
+}
+
+fn target(target: &RouteTarget) -> Target {
+    match target {
+        RouteTarget::Address(address) => Target::Address(*address),
+        RouteTarget::Host(host) => Target::Host(host.clone()),
+        RouteTarget::Mx(domain) => Target::Mx(domain.clone()),
+    }
+}
+
+fn sender(config: &Config, sources: &[SourceHost]) -> Sender {
+    let mut names = config.server.local_names.clone();
+    names.push(config.server.host_name.clone());
+    let sockets = config.listeners.iter().map(|listener| listener.address).collect();
+    let any = sources.is_empty();
+    Sender {
+        names,
+        sockets,
+        ipv4: any || sources.iter().any(|source| source.address.is_ipv4()),
+        ipv6: any || sources.iter().any(|source| source.address.is_ipv6()),
+        needs_mx: false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_dns::DnsError;
+
+    use super::*;
+    use crate::testing::Table;
+
+    const CONFIG: &str = "host-name mta.example\n\
+        <virtual-mta v>\n smtp-source-host 192.0.2.1 one.example\n\
+        smtp-source-host 192.0.2.2 two.example\n smtp-source-host 2001:db8::1 six.example\n\
+        </virtual-mta>\n<virtual-mta w>\n host-name w.example\n</virtual-mta>\n";
+
+    #[test]
+    fn sources_are_those_of_the_right_family_with_their_names() {
+        let config = Config::from_text(CONFIG).unwrap();
+        let sources = sources(&config, "v").unwrap();
+        let names = |to: &str| {
+            let fitting = of_family(sources, to.parse().unwrap());
+            fitting.into_iter().map(|source| helo(&config, "v", Some(source))).collect::<Vec<_>>()
+        };
+        assert_eq!(names("198.51.100.1"), ["one.example", "two.example"]);
+        assert_eq!(names("2001:db8::2"), ["six.example"]);
+    }
+
+    #[test]
+    fn the_name_for_ehlo_is_the_nearest_one() {
+        let config = Config::from_text(CONFIG).unwrap();
+        assert_eq!(helo(&config, "w", None), "w.example");
+        assert_eq!(helo(&config, DEFAULT_VMTA, None), "mta.example");
+        assert_eq!(sources(&config, "w").map(<[_]>::len), Some(0));
+        assert!(sources(&config, "gone").is_none());
+    }
+
+    #[tokio::test]
+    async fn the_own_address_of_a_domain_is_tried_unless_exchangers_are_wanted() {
+        let domain = "d.example".to_owned();
+        let table = Table {
+            mx: [(domain.clone(), Err(DnsError::NoRecords))].into(),
+            hosts: [(domain.clone(), vec![[192, 0, 2, 1].into()])].into(),
+            ..Table::default()
+        };
+        for (lines, is_tried) in [
+            ("bounce-upon-no-mx no", true),
+            ("bounce-upon-no-mx 30m", true),
+            ("bounce-upon-no-mx yes", false),
+            ("bounce-upon-no-mx yes\n smtp-hosts d.example", true),
+        ] {
+            let text = format!("host-name mta.example\n<domain *>\n {lines}\n</domain>\n");
+            let config = Config::from_text(&text).unwrap();
+            let settings = config.queue(&domain, DEFAULT_VMTA);
+            let planned = plan(&table, &config, &settings, &domain, &[]).await;
+            assert_eq!(planned.is_ok(), is_tried, "{lines}");
+        }
+    }
+}

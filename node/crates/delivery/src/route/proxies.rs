@@ -1,0 +1,234 @@
+//! Proxies through which mail is sent: a connection through one, and which of them are down.
+//!
+//! A proxy that takes no connection is left alone until it does: every few seconds it is asked, by
+//! a connection without a byte. What comes of its own connection to the server a proxy does not
+//! tell; it closes this one, which is a failure of the server.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_config::Config;
+use convoy_config::settings::{ByProxy, ProxyServer, SourceHost};
+use convoy_dns::Resolve;
+use convoy_smtp::proxy::header;
+use parking_lot::Mutex;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+
+use super::connection::{self, ConnectError, phrase};
+use crate::context::Environment;
+
+/// Proxies are near: one that takes longer is down.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a proxy that is down is asked.
+const ASK_EVERY: Duration = Duration::from_secs(3);
+/// A session may have found a proxy down just before it was back, and say so after this time at
+/// most.
+const LATE: Duration = Duration::from_secs(1);
+/// Proxies that a reason names.
+const NAMED_MAX: usize = 3;
+
+/// Which proxies are down.
+#[derive(Debug, Default)]
+pub(crate) struct Proxies {
+    /// With the reason.
+    down: Mutex<HashMap<ProxyServer, String>>,
+    returns: watch::Sender<()>,
+}
+
+impl Proxies {
+    /// Sources whose proxies take connections, best first: by their place in `use-proxy`, those of
+    /// one place in turn.
+    ///
+    /// # Errors
+    ///
+    /// Why there is none.
+    pub(crate) fn usable<'a>(
+        &self,
+        mut sources: Vec<&'a SourceHost>,
+        turn: usize,
+    ) -> Result<Vec<&'a SourceHost>, String> {
+        let place = |source: &SourceHost| source.way.as_ref().map(|way| way.place);
+        let down = self.down.lock();
+        let mut reasons = Vec::new();
+        sources.retain(|source| {
+            let server = source.way.as_ref().map(|way| &way.server);
+            let why = server.and_then(|server| down.get_key_value(server));
+            let reason = why.map(|(server, reason)| unreachable(server, reason));
+            let is_up = reason.is_none();
+            reasons.extend(reason.filter(|reason| !reasons.contains(reason)));
+            is_up
+        });
+        if sources.is_empty() {
+            reasons.truncate(NAMED_MAX);
+            let unfit = || "no proxy has an address of the server's family".to_owned();
+            return Err(if reasons.is_empty() { unfit() } else { reasons.join("; ") });
+        }
+        for equals in sources.chunk_by_mut(|a, b| place(a) == place(b)) {
+            equals.rotate_left(turn % equals.len());
+        }
+        Ok(sources)
+    }
+
+    pub(crate) fn is_down(&self, way: &ByProxy) -> bool {
+        self.down.lock().contains_key(&way.server)
+    }
+
+    /// Changes when a proxy that was down takes connections again.
+    pub(crate) fn returns(&self) -> watch::Receiver<()> {
+        self.returns.subscribe()
+    }
+}
+
+fn unreachable(server: &ProxyServer, reason: &str) -> String {
+    format!("proxy {server} cannot be reached: {reason}")
+}
+
+/// Connects to `to` through a proxy, which connects from `source`. What comes first is the greeting
+/// of the server.
+///
+/// # Errors
+///
+/// Why the proxy cannot be reached. It is not tried again until it can.
+pub(crate) async fn connect(
+    env: &Arc<Environment>,
+    way: &ByProxy,
+    source: SocketAddr,
+    to: SocketAddr,
+    timeout: Duration,
+) -> Result<TcpStream, String> {
+    let announced = async {
+        let mut stream = dial(env.resolver.as_ref(), way, timeout.min(TIMEOUT)).await?;
+        let header = header(source, to, way.version);
+        stream.write_all(&header).await.map_err(|error| phrase(&error))?;
+        Ok(stream)
+    };
+    announced.await.map_err(|reason: String| {
+        let text = unreachable(&way.server, &reason);
+        if env.proxies.down.lock().insert(way.server.clone(), reason).is_none() {
+            tracing::warn!("{text}");
+            // On failure the arbiter has stopped, and with it the node.
+            env.arbiter().spawn(await_return(Arc::clone(env), way.clone()));
+        }
+        text
+    })
+}
+
+/// Connects to the proxy itself.
+async fn dial(
+    resolver: &dyn Resolve,
+    way: &ByProxy,
+    timeout: Duration,
+) -> Result<TcpStream, String> {
+    let addresses = match &way.server {
+        ProxyServer::Address(address) => vec![*address],
+        ProxyServer::Name(host, port) => {
+            let found =
+                resolver.addresses(host.clone()).await.map_err(|error| error.to_string())?;
+            found.into_iter().map(|address| SocketAddr::new(address, *port)).collect()
+        }
+    };
+    let mut reason = "its name has no address".to_owned();
+    for address in addresses {
+        match dial_from(&way.local, address, timeout).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => reason = error.to_string(),
+        }
+    }
+    Err(reason)
+}
+
+/// Connects from one of the addresses of nodes that this one has, else from what the system
+/// chooses: a proxy is there for every node.
+async fn dial_from(
+    local: &[IpAddr],
+    to: SocketAddr,
+    timeout: Duration,
+) -> Result<TcpStream, ConnectError> {
+    for source in local.iter().filter(|source| source.is_ipv4() == to.is_ipv4()) {
+        match connection::connect(to, Some(*source), timeout).await {
+            Err(ConnectError::Source(_)) => {}
+            connected => return connected,
+        }
+    }
+    connection::connect(to, None, timeout).await
+}
+
+/// Waits until a proxy that is down takes a connection, or is not configured any more. Queues that
+/// wait for it are tried then.
+async fn await_return(env: Arc<Environment>, way: ByProxy) {
+    tokio::select! {
+        () = env.stopped() => return,
+        () = ask(&env, &way) => {}
+    }
+    env.proxies.down.lock().remove(&way.server);
+    env.proxies.returns.send_replace(());
+    tokio::time::sleep(LATE).await;
+    env.proxies.returns.send_replace(());
+}
+
+async fn ask(env: &Environment, way: &ByProxy) {
+    loop {
+        tokio::time::sleep(ASK_EVERY).await;
+        if !is_used(&env.config.load(), &way.server) {
+            return;
+        }
+        if dial(env.resolver.as_ref(), way, TIMEOUT).await.is_ok() {
+            tracing::info!("proxy {} takes connections again", way.server);
+            return;
+        }
+    }
+}
+
+fn is_used(config: &Config, server: &ProxyServer) -> bool {
+    let sources = config.vmtas.values().flat_map(|vmta| &vmta.source_hosts);
+    sources.filter_map(|source| source.way.as_ref()).any(|way| way.server == *server)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::route::plan;
+
+    const CONFIG: &str = "host-name mta.example\n\
+        <proxy one>\n server 10.0.0.1:5000\n client 192.0.2.1 one.example\n\
+        client 192.0.2.2 two.example\n client 2001:db8::1 six.example\n</proxy>\n\
+        <proxy other>\n server 10.0.0.2:5000\n client 192.0.2.3 three.example\n</proxy>\n\
+        <virtual-mta v>\n use-proxy one,other\n</virtual-mta>\n";
+
+    fn usable(config: &Config, proxies: &Proxies, to: &str, turn: usize) -> Result<String, String> {
+        let sources = plan::sources(config, "v").unwrap();
+        let fitting = plan::of_family(sources, to.parse().unwrap());
+        let usable = proxies.usable(fitting, turn)?;
+        let names = usable.iter().map(|source| source.host_name.as_deref().unwrap());
+        Ok(names.collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn the_next_proxy_is_used_when_one_is_down_and_none_when_all_are() {
+        let config = Config::from_text(CONFIG).unwrap();
+        let proxies = Proxies::default();
+        let four = |turn| usable(&config, &proxies, "198.51.100.1", turn);
+        assert_eq!(four(0).unwrap(), "one.example two.example three.example");
+        assert_eq!(four(1).unwrap(), "two.example one.example three.example");
+        assert_eq!(usable(&config, &proxies, "2001:db8::25", 3).unwrap(), "six.example");
+
+        let fail = |address: &str| {
+            let server = ProxyServer::Address(address.parse().unwrap());
+            proxies.down.lock().insert(server, "connection refused".to_owned());
+        };
+        fail("10.0.0.1:5000");
+        assert_eq!(four(0).unwrap(), "three.example");
+        let unfit = usable(&config, &proxies, "2001:db8::25", 0).unwrap_err();
+        assert_eq!(unfit, "proxy 10.0.0.1:5000 cannot be reached: connection refused");
+        fail("10.0.0.2:5000");
+        assert_eq!(
+            four(0).unwrap_err(),
+            "proxy 10.0.0.1:5000 cannot be reached: connection refused; \
+             proxy 10.0.0.2:5000 cannot be reached: connection refused"
+        );
+    }
+}

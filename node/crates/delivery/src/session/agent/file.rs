@@ -1,0 +1,249 @@
+//! `type file`: messages go into files. A result is reported only after the file is synced.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Seek as _, Write as _};
+use std::path::{Path as FilePath, PathBuf};
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_config::settings::FileFormat;
+use convoy_message::{Class, Outcome, RequireTls, Status};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::macros::Macros;
+use crate::outcome::classify;
+use crate::session::send::prepare::Loaded;
+
+/// Into how many parts the places of [`Writers`] are divided.
+const PARTS: u32 = 1 << 24;
+
+/// Who writes files now: as many as `total-max-file` allows, which may change while they do. Each takes
+/// its part of what is there, the larger the fewer may write.
+pub(crate) struct Writers(Semaphore);
+
+impl Default for Writers {
+    fn default() -> Self {
+        Self(Semaphore::new(PARTS as usize))
+    }
+}
+
+impl Writers {
+    /// Waits for a place. None where there is no limit.
+    pub(crate) async fn place(&self, most: Option<u32>) -> Option<SemaphorePermit<'_>> {
+        self.0.acquire_many((PARTS / most?).max(1)).await.ok()
+    }
+}
+
+/// Writes a message into the files of its recipients; gives an outcome for each.
+pub(crate) async fn deliver(
+    loaded: &Loaded,
+    format: FileFormat,
+    destination: &str,
+    preserve_case: bool,
+) -> Vec<Outcome> {
+    let needs_tls = loaded.stored.envelope.require_tls == RequireTls::Required;
+    if needs_tls && format == FileFormat::NewfilePickup {
+        // Whoever takes the file up sends it on, and would not know (RFC 8689 4.2.1).
+        let why = "a file for a pickup directory cannot say that the message needs REQUIRETLS";
+        let outcome = classify::own(Class::Bounced, Status(5, 7, 30), why);
+        return vec![outcome; loaded.waiting.len()];
+    }
+    let mut outcomes = Vec::new();
+    for i in 0..loaded.waiting.len() {
+        let place = Macros::of(loaded, i, preserve_case).expand(destination, safe);
+        let item = Item::of(loaded, i, format, place.into());
+        let written = tokio::task::spawn_blocking(move || item.write()).await;
+        outcomes.push(match written {
+            Ok(Ok(())) => classify::own(Class::Delivered, Status(2, 0, 0), "written to file"),
+            Ok(Err(error)) => failed(&error.to_string()),
+            Err(error) => failed(&error.to_string()),
+        });
+    }
+    outcomes
+}
+
+fn failed(error: &str) -> Outcome {
+    classify::own(Class::Deferred, Status(4, 2, 0), format!("cannot write file: {error}"))
+}
+
+/// One message for one recipient.
+struct Item {
+    format: FileFormat,
+    destination: PathBuf,
+    /// The same for every try, so that a repeated delivery replaces its file.
+    name: String,
+    sender: String,
+    recipient: String,
+    received_at: Timestamp,
+    /// The message in two pieces, the first of whole lines.
+    text: (Bytes, Bytes),
+}
+
+impl Item {
+    fn of(loaded: &Loaded, i: usize, format: FileFormat, destination: PathBuf) -> Self {
+        let envelope = &loaded.stored.envelope;
+        let number = loaded.waiting[i].recipient;
+        let recipient = &envelope.recipients[usize::from(number)];
+        Self {
+            format,
+            destination,
+            name: format!("{}-{number}.eml", envelope.id),
+            sender: envelope.sender.to_string(),
+            recipient: recipient.address.to_string(),
+            received_at: envelope.received_at,
+            text: loaded.pieces(),
+        }
+    }
+
+    fn write(&self) -> io::Result<()> {
+        match self.format {
+            FileFormat::NewfilePlain => self.new_file(b""),
+            FileFormat::NewfilePickup => {
+                let head =
+                    format!("x-sender: {}\r\nx-receiver: {}\r\n", self.sender, self.recipient);
+                self.new_file(head.as_bytes())
+            }
+            FileFormat::AppendMbox => self.append(),
+        }
+    }
+
+    /// A new file that appears under its name when it is complete.
+    fn new_file(&self, head: &[u8]) -> io::Result<()> {
+        fs::create_dir_all(&self.destination)?;
+        let hidden = self.destination.join(format!(".{}", self.name));
+        let mut file = File::create(&hidden)?;
+        for piece in [head, &self.text.0[..], &self.text.1[..]] {
+            file.write_all(piece)?;
+        }
+        file.sync_all()?;
+        fs::rename(&hidden, self.destination.join(&self.name))?;
+        File::open(&self.destination)?.sync_all()
+    }
+
+    fn append(&self) -> io::Result<()> {
+        if let Some(parent) = self.destination.parent() {
+            fs::create_dir_all(parent)?;
+        }
+        let is_new = !self.destination.exists();
+        let mut file = OpenOptions::new().create(true).append(true).open(&self.destination)?;
+        file.lock()?;
+        let before = file.seek(io::SeekFrom::End(0))?;
+        let written = file.write_all(&self.mbox()).and_then(|()| file.sync_all());
+        if let Err(error) = written {
+            // Half a message would be taken for a whole one.
+            file.set_len(before)?;
+            return Err(error);
+        }
+        if is_new { sync_parent(&self.destination) } else { Ok(()) }
+    }
+
+    /// The message as an mbox has it: LF line ends, lines that look like the start of a message
+    /// quoted.
+    fn mbox(&self) -> Vec<u8> {
+        let sender = if self.sender.is_empty() { "MAILER-DAEMON" } else { &self.sender };
+        let date = self.received_at.local().strftime("%a %b %e %H:%M:%S %Y").to_string();
+        let mut text = format!("From {sender} {date}\n").into_bytes();
+        let lines = [&self.text.0, &self.text.1].into_iter();
+        for line in lines.flat_map(|piece| piece.split_inclusive(|byte| *byte == b'\n')) {
+            let line = line.strip_suffix(b"\n").unwrap_or(line);
+            let line = line.strip_suffix(b"\r").unwrap_or(line);
+            let marks = line.iter().take_while(|byte| **byte == b'>').count();
+            if line[marks..].starts_with(b"From ") {
+                text.push(b'>');
+            }
+            text.extend_from_slice(line);
+            text.push(b'\n');
+        }
+        text.push(b'\n');
+        text
+    }
+}
+
+fn sync_parent(path: &FilePath) -> io::Result<()> {
+    match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => File::open(parent)?.sync_all(),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// A value that strangers chose, as part of a path: it cannot leave its place.
+fn safe(value: &str) -> String {
+    let plain = |c: char| c.is_alphanumeric() || "@._+=-~#".contains(c);
+    let value: String = value.chars().map(|c| if plain(c) { c } else { '_' }).take(200).collect();
+    if value.starts_with('.') { format!("_{value}") } else { value }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use crate::session::agent::macros::tests::expanded;
+
+    #[test]
+    fn no_more_write_than_may() {
+        for most in [1, 2, 3, 7, 10, 100, 999] {
+            let writers = Writers::default();
+            let place = || writers.place(Some(most)).now_or_never().flatten();
+            let taken: Vec<_> = std::iter::from_fn(place).collect();
+            assert_eq!(taken.len(), most as usize);
+            assert!(writers.place(None).now_or_never().is_some_and(|place| place.is_none()));
+        }
+    }
+
+    #[test]
+    fn macros_cannot_leave_their_place() {
+        for (address, template, expected) in [
+            ("Bob@X.example", "/m/$domain/$user", "/m/x.example/bob"),
+            ("Bob@X.example", "/m/$from-$bodytype$timet", "/m/a@client.example-8BITMIME0"),
+            ("\"../../etc\"@x.example", "/m/$user", "/m/_.._.._etc"),
+            ("../../etc@x.example", "/m/$user", "/m/_.._.._etc"),
+            ("\"..\"@x.example", "/m/$user", "/m/_.._"),
+            ("\"a..b\"@x.example", "/m/$user", "/m/a..b"),
+            ("b@x.example", "/m/$envid", "/m/-rf__"),
+        ] {
+            expanded(address, false, |macros| assert_eq!(macros.expand(template, safe), expected));
+        }
+        assert_eq!(safe(".."), "_..");
+    }
+
+    fn item(format: FileFormat, destination: PathBuf, body: &'static str) -> Item {
+        Item {
+            format,
+            destination,
+            name: "1-0.eml".to_owned(),
+            sender: "a@client.example".to_owned(),
+            recipient: "b@x.example".to_owned(),
+            received_at: Timestamp(0),
+            text: (Bytes::new(), Bytes::from_static(body.as_bytes())),
+        }
+    }
+
+    #[test]
+    fn a_new_file_holds_the_message_as_it_is() {
+        let directory = tempfile::tempdir().unwrap();
+        let folder = directory.path().join("new");
+        item(FileFormat::NewfilePlain, folder.clone(), ".x\r\n").write().unwrap();
+        assert_eq!(fs::read_to_string(folder.join("1-0.eml")).unwrap(), ".x\r\n");
+        item(FileFormat::NewfilePickup, folder.clone(), "x\r\n").write().unwrap();
+        let text = fs::read_to_string(folder.join("1-0.eml")).unwrap();
+        assert_eq!(text, "x-sender: a@client.example\r\nx-receiver: b@x.example\r\nx\r\n");
+        assert_eq!(fs::read_dir(folder).unwrap().count(), 1, "nothing else is left");
+    }
+
+    #[test]
+    fn an_mbox_grows_and_its_messages_stay_apart() {
+        let directory = tempfile::tempdir().unwrap();
+        let mbox = directory.path().join("mbox");
+        let write = || {
+            let body = "S: x\r\n\r\nFrom here\r\n>From there";
+            item(FileFormat::AppendMbox, mbox.clone(), body).write().unwrap();
+        };
+        write();
+        write();
+        let text = fs::read_to_string(&mbox).unwrap();
+        assert_eq!(text.matches("\nFrom a@client.example ").count(), 1);
+        assert!(text.starts_with("From a@client.example "), "{text}");
+        assert!(text.contains("\n>From here\n>>From there\n\n"), "{text}");
+    }
+}

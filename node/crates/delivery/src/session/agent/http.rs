@@ -1,0 +1,311 @@
+//! `type http-delivery`: messages are posted to a web server, for one recipient at a time, and the
+//! status of the answer decides.
+//!
+//! Each post has a connection of its own. A server that cannot be reached, or says that it takes
+//! nothing now, holds up its queue, as a mail server does.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use convoy_config::settings::Endpoint;
+use convoy_http::post::{self, Line, Post, Ready, Reply};
+use convoy_message::headers::Headers;
+use convoy_message::{Class, Outcome, RequireTls, Status};
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+
+use super::local;
+use crate::destination::cursor::Batch;
+use crate::limits::Stage;
+use crate::messages::{BatchEnd, SessionEnd, SessionEvent};
+use crate::observe::trace::{About, Dialogue};
+use crate::outcome::classify::{self, QueueFailure};
+use crate::outcome::in_flight::Transaction as UnderWay;
+use crate::outcome::record::Path;
+use crate::session::Spec;
+use crate::session::result::in_doubt::Doubt;
+use crate::session::send::prefetch::Supply;
+use crate::session::send::prepare::{Loaded, load};
+use crate::session::send::{no_attempt, transfer};
+
+/// How rows call this way of delivery.
+const TYPE: &str = "http-delivery";
+/// Most characters that are kept of the text behind a status.
+const TEXT_MAX: usize = 300;
+/// The server takes nothing now, whatever the message.
+const BUSY: Status = Status(4, 3, 2);
+
+/// What came of a batch.
+enum Done {
+    /// The session goes on.
+    Next(BatchEnd),
+    /// The session is over. Without a result nothing was posted.
+    Over(Option<BatchEnd>, SessionEnd),
+}
+
+/// Posts batches to the server, which is connected to when there is a first one.
+pub(crate) async fn run(
+    spec: &Spec,
+    to: &Endpoint,
+    assignments: &mut mpsc::Receiver<Batch>,
+) -> SessionEnd {
+    spec.tell(SessionEvent::Willing).await;
+    let mut is_reached = false;
+    while let Some(batch) = local::next(spec, assignments).await {
+        let done = deliver(spec, to, &batch, &mut is_reached).await;
+        // What is left of it is free for others before they look for it.
+        drop(batch);
+        match done {
+            Done::Next(result) => spec.tell(SessionEvent::Ended { result, last: false }).await,
+            Done::Over(result, end) => {
+                // So is what was handed over beyond it.
+                Supply { assignments: Some(assignments), next: None }.close();
+                if let Some(result) = result {
+                    spec.tell(SessionEvent::Ended { result, last: true }).await;
+                }
+                return end;
+            }
+        }
+    }
+    SessionEnd::Finished
+}
+
+async fn deliver(spec: &Spec, to: &Endpoint, batch: &Batch, is_reached: &mut bool) -> Done {
+    if spec.permit.stage() > Stage::Stay || spec.is_restrained() {
+        return Done::Over(Some(BatchEnd::NotTried), SessionEnd::Finished);
+    }
+    let mut loaded = match load(spec, batch).await {
+        Ok(loaded) => loaded,
+        Err(result) => return Done::Next(result),
+    };
+    if let Some(result) = no_attempt::put_off(spec, batch, &loaded).await {
+        return Done::Next(result);
+    }
+    if !to.url.encrypted && loaded.stored.envelope.require_tls == RequireTls::Required {
+        return Done::Next(keep_private(spec, batch, &loaded).await);
+    }
+    // A batch may be older than the settings, by which it would have one recipient.
+    let some_left = loaded.waiting.len() > 1;
+    loaded.waiting.truncate(1);
+    let number = spec.env.connection_number();
+    let dialogue = Dialogue::new(&spec.env.traces, &spec.queue, &spec.settings, number);
+    dialogue.say(About::Connection, &format!("starting {}", spec.queue));
+    let ready = match prepare(to, &loaded).await {
+        Ok(ready) => ready,
+        Err(why) => return Done::Over(None, failed(&dialogue, Status(4, 3, 5), why)),
+    };
+    let opened = tokio::select! {
+        opened = spec.env.posting.open(to) => opened,
+        () = spec.env.stopped() => return Done::Over(None, SessionEnd::Finished),
+        () = spec.permit.stopped() => return Done::Over(None, SessionEnd::Finished),
+    };
+    let line = match opened {
+        Ok(line) => line,
+        Err(why) => return Done::Over(None, failed(&dialogue, Status(4, 4, 1), why)),
+    };
+    let (local, remote) = (line.local, line.remote);
+    dialogue.say(About::Connection, &format!("connected from {local} to {remote}"));
+    if !std::mem::replace(is_reached, true) {
+        spec.tell(SessionEvent::Ready { unreachable: Vec::new(), source: None }).await;
+    }
+    spec.env.board.connected(&spec.queue);
+    let (result, end) = send(spec, to, batch, &loaded, &dialogue, (line, ready)).await;
+    spec.env.board.disconnected(&spec.queue);
+    let is_left = some_left && result != BatchEnd::Lost;
+    let result = if is_left { BatchEnd::NotTried } else { result };
+    match end {
+        Some(end) => Done::Over(Some(result), end),
+        None => Done::Next(result),
+    }
+}
+
+/// Bounces a message that must not go in clear (RFC 8689 4.2.1): its server has no other way.
+async fn keep_private(spec: &Spec, batch: &Batch, loaded: &Loaded) -> BatchEnd {
+    let why = "TLS is required, and the web server is reached in clear";
+    let outcome = classify::own(Class::Bounced, Status(5, 7, 10), why);
+    let outcomes = (0..loaded.waiting.len()).map(|n| (n, outcome.clone(), true)).collect();
+    let path = Path { dlv_type: TYPE, ..Path::default() };
+    transfer::report(spec, batch, loaded, &path, outcomes).await
+}
+
+/// Posts a message over its connection and records what came of it; with the end of the session when
+/// the server takes no others either.
+async fn send(
+    spec: &Spec,
+    to: &Endpoint,
+    batch: &Batch,
+    loaded: &Loaded,
+    dialogue: &Dialogue,
+    (line, ready): (Line, Ready),
+) -> (BatchEnd, Option<SessionEnd>) {
+    let group = batch.claim.locator.group;
+    let under_way = spec.env.begin(group, batch.term);
+    let may_send = spec.env.work.may_send(group, batch.term);
+    if !may_send || !under_way.as_ref().is_some_and(UnderWay::finish) {
+        return (BatchEnd::Lost, None);
+    }
+    // From here on the server may have it, and nobody else would know.
+    let doubt = Doubt::begin(spec, batch.term, loaded);
+    let path = path(&line);
+    let mta = format!("{} ({})", to.url.host, line.remote.ip());
+    dialogue.say(About::Command, &format!("<<< POST {}", to.url));
+    let (mark, outcome) = match line.send(ready, to.io_timeout).await {
+        Ok(reply) => (">>> ", answered(&reply)),
+        Err(why) => ("", classify::own(Class::Deferred, Status(4, 4, 2), why)),
+    };
+    dialogue.say(About::Command, &format!("{mark}{}", outcome.reason));
+    let outcome = Outcome { mta, ..outcome };
+    let outcomes = vec![(0, outcome.clone(), true)];
+    let result = transfer::report(spec, batch, loaded, &path, outcomes).await;
+    if result == BatchEnd::Lost {
+        return (result, None);
+    }
+    doubt.settled();
+    let end = (outcome.status == BUSY).then(|| SessionEnd::Failed {
+        failure: QueueFailure::Retry(outcome),
+        path: Box::new(path),
+        by_domain: false,
+    });
+    (result, end)
+}
+
+/// Nothing can be posted, whatever the message: the queue waits.
+fn failed(dialogue: &Dialogue, status: Status, why: String) -> SessionEnd {
+    dialogue.say(About::Connection, &why);
+    let failure = QueueFailure::Retry(classify::own(Class::Deferred, status, why));
+    let path = Box::new(Path { dlv_type: TYPE, ..Path::default() });
+    SessionEnd::Failed { failure, path, by_domain: false }
+}
+
+fn path(line: &Line) -> Path {
+    let tls = line.tls.as_ref();
+    Path {
+        dlv_type: TYPE,
+        source_ip: line.local.ip().to_string(),
+        destination_ip: line.remote.ip().to_string(),
+        tls: tls.map(|tls| tls.info.clone()),
+        verdict: tls.map_or("", |tls| tls.verdict.word()),
+        group: tls.map_or("", |tls| tls.group),
+        is_final: true,
+        ..Path::default()
+    }
+}
+
+/// Makes the post of a message for the first recipient that waits. Its key is the same each time.
+async fn prepare(to: &Endpoint, loaded: &Loaded) -> Result<Ready, String> {
+    let envelope = &loaded.stored.envelope;
+    let number = loaded.waiting[0].recipient;
+    let recipient = envelope.recipients[usize::from(number)].address.to_string();
+    let sender = envelope.sender.to_string();
+    let (head, rest) = loaded.pieces();
+    // Large messages take their time.
+    let making =
+        spawn_blocking(move || content(&sender, &recipient, [&head[..], &rest[..]].concat()));
+    let body = making.await.map_err(|error| error.to_string())?;
+    let key = format!("{}-{number}", envelope.id);
+    post::prepare(to, Post { media_type: "application/json", key, body }).await
+}
+
+/// A message as JSON. One that is no UTF-8 is in Base64, and another field says so.
+fn content(sender: &str, recipient: &str, text: Vec<u8>) -> Bytes {
+    let headers: Vec<Value> = Headers::parse(&text).fields().map(header).collect();
+    let (text, is_base64) = match String::from_utf8(text) {
+        Ok(text) => (text, false),
+        Err(error) => (STANDARD.encode(error.as_bytes()), true),
+    };
+    let mut message = json!({
+        "msg_from": sender,
+        "rcpt_to": recipient,
+        "content": { "email_rfc822_is_base64": is_base64 },
+    });
+    // Moved to their places: they may be large.
+    message["content"]["email_rfc822"] = text.into();
+    message["content"]["headers"] = headers.into();
+    message.to_string().into()
+}
+
+/// A field by its name, unfolded.
+fn header((field, end): (&[u8], usize)) -> Value {
+    let name = String::from_utf8_lossy(&field[..end]);
+    let value = String::from_utf8_lossy(&field[end + 1..]).replace("\r\n", "");
+    json!({ name.trim_end(): value.trim() })
+}
+
+/// What an answer means for the message, in the server's words.
+fn answered(reply: &Reply) -> Outcome {
+    let (class, status) = meaning(reply.status);
+    let text = reply.text.replace(|c: char| c.is_control(), " ");
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let text: String = text.chars().take(TEXT_MAX).collect();
+    let colon = if text.is_empty() { "" } else { ": " };
+    classify::own(class, status, format!("HTTP {}{colon}{text}", reply.phrase))
+}
+
+/// Only what says that no later attempt can fare better bounces: most errors are of the server, or of
+/// its operator.
+const fn meaning(status: u16) -> (Class, Status) {
+    match status {
+        200..=299 => (Class::Delivered, Status(2, 0, 0)),
+        // Content Too Large, Unprocessable Content.
+        413 => (Class::Bounced, Status(5, 3, 4)),
+        422 => (Class::Bounced, Status(5, 6, 0)),
+        // Too Many Requests, Service Unavailable.
+        429 | 503 => (Class::Deferred, BUSY),
+        _ => (Class::Deferred, Status(4, 3, 0)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_status_decides() {
+        for (status, class, expected) in [
+            (200, Class::Delivered, "2.0.0"),
+            (204, Class::Delivered, "2.0.0"),
+            (301, Class::Deferred, "4.3.0"),
+            (400, Class::Deferred, "4.3.0"),
+            (401, Class::Deferred, "4.3.0"),
+            (404, Class::Deferred, "4.3.0"),
+            (413, Class::Bounced, "5.3.4"),
+            (422, Class::Bounced, "5.6.0"),
+            (429, Class::Deferred, "4.3.2"),
+            (500, Class::Deferred, "4.3.0"),
+            (503, Class::Deferred, "4.3.2"),
+        ] {
+            let (phrase, text) = (format!("{status} Word"), "no\r\n  such\u{1b} user".to_owned());
+            let found = answered(&Reply { status, phrase, retry_after: None, text });
+            assert_eq!((found.class, found.status.to_string().as_str()), (class, expected));
+            assert_eq!(found.reason, format!("HTTP {status} Word: no such user"));
+        }
+    }
+
+    #[test]
+    fn a_message_is_json_whatever_is_in_it() {
+        let read = |text: &[u8]| -> Value {
+            serde_json::from_slice(&content("", "b@x.example", text.to_vec())).unwrap()
+        };
+        let text = "Received: one\r\n by two\r\nSubject: \"é\"\r\nReceived: three\r\n\r\nbody\r\n";
+        let expected = json!({
+            "msg_from": "",
+            "rcpt_to": "b@x.example",
+            "content": {
+                "email_rfc822": text,
+                "email_rfc822_is_base64": false,
+                "headers": [
+                    { "Received": "one by two" },
+                    { "Subject": "\"é\"" },
+                    { "Received": "three" },
+                ],
+            },
+        });
+        assert_eq!(read(text.as_bytes()), expected);
+        let found = read(b"S: \xe9\r\n\r\n");
+        assert_eq!(found["content"]["email_rfc822_is_base64"], true);
+        let text = found["content"]["email_rfc822"].as_str().unwrap();
+        assert_eq!(STANDARD.decode(text).unwrap(), b"S: \xe9\r\n\r\n");
+        assert_eq!(found["content"]["headers"], json!([{ "S": "\u{fffd}" }]));
+    }
+}

@@ -1,0 +1,98 @@
+//! Messages that end on this node: `type discard`, `type file` and `type pipe`.
+
+use convoy_config::settings::DeliveryType;
+use convoy_message::{Class, Outcome, Status};
+use tokio::sync::mpsc;
+
+use super::{file, pipe};
+use crate::destination::cursor::Batch;
+use crate::messages::{BatchEnd, SessionEnd, SessionEvent};
+use crate::outcome::classify;
+use crate::outcome::in_flight::Transaction as UnderWay;
+use crate::outcome::record::Path;
+use crate::session::Spec;
+use crate::session::result::in_doubt::Doubt;
+use crate::session::send::{no_attempt, prepare, transfer};
+
+pub(crate) async fn run(spec: &Spec, assignments: &mut mpsc::Receiver<Batch>) -> SessionEnd {
+    spec.tell(SessionEvent::Ready { unreachable: Vec::new(), source: None }).await;
+    while let Some(batch) = next(spec, assignments).await {
+        let result = deliver(spec, &batch).await;
+        drop(batch);
+        spec.tell(SessionEvent::Ended { result, last: false }).await;
+    }
+    SessionEnd::Finished
+}
+
+/// What to do next. None when the session is to end.
+pub(crate) async fn next(spec: &Spec, assignments: &mut mpsc::Receiver<Batch>) -> Option<Batch> {
+    tokio::select! {
+        biased;
+        () = spec.env.stopped() => None,
+        () = spec.permit.recalled() => None,
+        batch = assignments.recv() => batch,
+    }
+}
+
+async fn deliver(spec: &Spec, batch: &Batch) -> BatchEnd {
+    let loaded = match prepare::load(spec, batch).await {
+        Ok(loaded) => loaded,
+        Err(end) => return end,
+    };
+    if spec.settings.delivery_type == DeliveryType::Aside {
+        return Box::pin(no_attempt::decide(spec, batch, loaded)).await;
+    }
+    if let Some(end) = no_attempt::put_off(spec, batch, &loaded).await {
+        return end;
+    }
+    // Before it begins, which a hand-over would wait for.
+    let _place = match &spec.settings.delivery_type {
+        DeliveryType::File { .. } => {
+            let most = spec.env.config.load().server.total_max_file;
+            spec.env.writers.place(most).await
+        }
+        DeliveryType::Pipe { .. }
+        | DeliveryType::Discard { .. }
+        | DeliveryType::Aside
+        | DeliveryType::Smtp
+        | DeliveryType::Http(_)
+        | DeliveryType::Unavailable(_) => None,
+    };
+    let under_way = spec.env.begin(batch.claim.locator.group, batch.term);
+    if !under_way.as_ref().is_some_and(UnderWay::finish) {
+        return BatchEnd::Lost;
+    }
+    let count = loaded.waiting.len();
+    // What a program has done by the time of a crash nobody else knows.
+    let mut doubt = None;
+    let (dlv_type, outcomes): (_, Vec<Outcome>) = match &spec.settings.delivery_type {
+        DeliveryType::File { format, destination } => {
+            let preserve_case = spec.settings.macros_preserve_case;
+            ("file", file::deliver(&loaded, *format, destination, preserve_case).await)
+        }
+        DeliveryType::Pipe { command } => {
+            doubt = Some(Doubt::begin(spec, batch.term, &loaded));
+            match pipe::deliver(spec, batch, &loaded, command).await {
+                Some(outcomes) => ("pipe", outcomes),
+                None => return BatchEnd::Lost,
+            }
+        }
+        DeliveryType::Discard { .. }
+        | DeliveryType::Aside
+        | DeliveryType::Smtp
+        | DeliveryType::Http(_)
+        | DeliveryType::Unavailable(_) => {
+            let outcome = classify::own(Class::Delivered, Status(2, 0, 0), "discarded");
+            ("discard", vec![outcome; count])
+        }
+    };
+    let path = Path { dlv_type, is_final: true, ..Path::default() };
+    let outcomes = outcomes.into_iter().enumerate().map(|(i, outcome)| (i, outcome, true));
+    let end = transfer::report(spec, batch, &loaded, &path, outcomes.collect()).await;
+    if end != BatchEnd::Lost
+        && let Some(doubt) = doubt
+    {
+        doubt.settled();
+    }
+    end
+}

@@ -1,0 +1,127 @@
+//! `$` names in `file-destination` and `command`: what they say of a message and one recipient.
+
+use convoy_message::address::unquoted;
+use convoy_message::{BodyType, Envelope, Recipient, received};
+
+use crate::session::send::prepare::Loaded;
+
+/// What the names stand for.
+pub(crate) struct Macros<'a> {
+    envelope: &'a Envelope,
+    recipient: &'a Recipient,
+    /// `macro-variables-preserve-case`.
+    preserve_case: bool,
+}
+
+impl<'a> Macros<'a> {
+    /// For the recipient at this place among those that wait.
+    pub(crate) fn of(loaded: &'a Loaded, i: usize, preserve_case: bool) -> Self {
+        let envelope = &loaded.stored.envelope;
+        let recipient = &envelope.recipients[usize::from(loaded.waiting[i].recipient)];
+        Self { envelope, recipient, preserve_case }
+    }
+
+    /// What one of [`crate::config::command::MESSAGE_NAMES`] says.
+    fn value(&self, name: &str) -> Option<String> {
+        let (address, at) = (&self.recipient.address, self.envelope.received_at);
+        let cased = |text: String| if self.preserve_case { text } else { text.to_lowercase() };
+        Some(match name {
+            "from" => cased(self.envelope.sender.to_string()),
+            "to" => cased(address.to_string()),
+            // What follows a plus sign is for the user to sort by.
+            "user" => {
+                let local = unquoted(address.local());
+                local.split('+').next().unwrap_or_default().to_lowercase()
+            }
+            "domain" => address.domain().to_lowercase(),
+            "envid" => self.envelope.envid.clone().unwrap_or_default(),
+            "ctime" => at.local().strftime("%a %b %e %H:%M:%S %Y").to_string(),
+            "timet" => at.as_secs().to_string(),
+            "rfctime" => received::date(at),
+            "isodate" => at.local().strftime("%Y-%m-%d").to_string(),
+            "bodytype" => match self.envelope.body_type {
+                BodyType::SevenBit => "7BIT".to_owned(),
+                BodyType::EightBitMime => "8BITMIME".to_owned(),
+            },
+            _ => return None,
+        })
+    }
+
+    /// Replaces each `$name` by its value in the given form; `$$` is a dollar sign, and unknown names
+    /// stay as they are.
+    pub(crate) fn expand(&self, text: &str, form: impl Fn(&str) -> String) -> String {
+        let mut out = String::new();
+        let mut rest = text;
+        while let Some((before, after)) = rest.split_once('$') {
+            out.push_str(before);
+            let length = after.bytes().take_while(u8::is_ascii_alphanumeric).count();
+            let (name, tail) = after.split_at(length);
+            match self.value(&name.to_ascii_lowercase()) {
+                Some(value) => out.push_str(&form(&value)),
+                None => {
+                    out.push('$');
+                    out.push_str(name);
+                }
+            }
+            rest = if name.is_empty() { tail.strip_prefix('$').unwrap_or(tail) } else { tail };
+        }
+        out + rest
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use convoy_base::clock::Timestamp;
+    use convoy_base::id::{MessageId, QueueName};
+    use convoy_config::syntax::command_line::MESSAGE_NAMES;
+    use convoy_message::Notify;
+    use convoy_message::address::{Address, ReversePath};
+
+    use super::*;
+
+    /// Shows the macros of a message from `A@Client.example` to `check`.
+    pub(crate) fn expanded(recipient: &str, preserve_case: bool, check: impl FnOnce(&Macros<'_>)) {
+        let recipient = Recipient {
+            address: Address::parse(recipient).unwrap(),
+            notify: Notify::Unspecified,
+            orcpt: None,
+            queue: QueueName { domain: String::new(), vmta: String::new() },
+        };
+        let sender = ReversePath::parse("A@Client.example").unwrap();
+        let envelope = Envelope {
+            body_type: BodyType::EightBitMime,
+            envid: Some("-rf /".to_owned()),
+            ..Envelope::new(MessageId(1), Timestamp(0), sender, vec![recipient.clone()])
+        };
+        check(&Macros { envelope: &envelope, recipient: &recipient, preserve_case });
+    }
+
+    #[test]
+    fn all_names_that_configurations_may_have_are_replaced() {
+        expanded("b@x.example", false, |macros| {
+            for name in MESSAGE_NAMES {
+                assert!(macros.value(name).is_some(), "{name}");
+            }
+        });
+    }
+
+    #[test]
+    fn names_say_what_they_should() {
+        for (preserve_case, text, expected) in [
+            (false, "$from $to", "a@client.example bob+tag@x.example"),
+            (true, "$from $to", "A@Client.example Bob+Tag@X.example"),
+            (true, "$user/$domain", "bob/x.example"),
+            (false, "$bodytype-$timet.$envid", "8BITMIME-0.-rf /"),
+            (false, "$$5 $ $nobody $", "$5 $ $nobody $"),
+        ] {
+            expanded("Bob+Tag@X.example", preserve_case, |macros| {
+                assert_eq!(macros.expand(text, str::to_owned), expected);
+            });
+        }
+        expanded("b@x.example", false, |macros| {
+            assert!(macros.expand("$ctime", str::to_owned).contains(" 19"));
+            assert!(macros.expand("$rfctime", str::to_owned).contains(", "));
+            assert_eq!(macros.expand("$isodate", str::to_owned).len(), 10);
+        });
+    }
+}

@@ -1,0 +1,343 @@
+//! `type pipe`: a program is started for each recipient, with the message as its standard input.
+//!
+//! The input is a file in memory that is complete before the program starts: whatever becomes of this
+//! process, no program takes a part of a message for all of it. No shell sees the command line.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::fs::File;
+use std::future::pending;
+use std::io::{self, BufWriter, Seek as _, Write as _};
+use std::pin::pin;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use bytes::Bytes;
+use convoy_base::descriptors::{self, Consumer};
+use convoy_message::{Class, Outcome, Status};
+use futures_util::future::maybe_done;
+use memchr::memmem;
+use parking_lot::Mutex;
+use rustix::fs::{MemfdFlags, memfd_create};
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::process::{Child, Command};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use super::macros::Macros;
+use crate::destination::cursor::Batch;
+use crate::outcome::classify;
+use crate::session::Spec;
+use crate::session::send::prepare::Loaded;
+
+/// Bytes of a program's output that are kept; all of it is read.
+const HEARD_MAX: usize = 1024;
+/// How long output is waited for once the program has ended: what it left behind may hold it open.
+const HEARD_AFTER: Duration = Duration::from_secs(1);
+/// Between looks whether this node still leads.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// After so many looks in vain it does not: one may come while the system is slow.
+const LOOKS: u32 = 4;
+/// How long a program may take to end that was killed.
+const KILLED: Duration = Duration::from_secs(10);
+
+/// Gives a message to a program for each recipient that waits; an outcome for each. None when this
+/// node lost the right to send: another one starts the program again.
+pub(crate) async fn deliver(
+    spec: &Spec,
+    batch: &Batch,
+    loaded: &Loaded,
+    command: &[String],
+) -> Option<Vec<Outcome>> {
+    let mut outcomes = Vec::new();
+    for i in 0..loaded.waiting.len() {
+        let macros = Macros::of(loaded, i, spec.settings.macros_preserve_case);
+        let outcome = match arguments(command, &macros) {
+            Ok(words) => run(spec, batch, loaded, words).await?,
+            Err(refused) => refused,
+        };
+        outcomes.push(outcome);
+    }
+    Some(outcomes)
+}
+
+/// The words of a command line for one recipient. A value is within one word, whatever is in it.
+fn arguments(command: &[String], macros: &Macros<'_>) -> Result<Vec<String>, Outcome> {
+    let climbs = Cell::new(false);
+    let visible = |value: &str| {
+        let value: String = value.chars().filter(|c| !c.is_control()).collect();
+        climbs.set(climbs.get() || value.split('/').any(|part| part == ".."));
+        value
+    };
+    let word = |template: &String| {
+        let word = macros.expand(template, visible);
+        let reason = if word.starts_with('-') && !template.starts_with('-') {
+            "begins with a dash, as an option of the program does"
+        } else if climbs.get() {
+            "leads out of its directory"
+        } else {
+            return Ok(word);
+        };
+        Err(classify::own(Class::Bounced, Status(5, 7, 1), format!("{template} {reason}")))
+    };
+    command.iter().map(word).collect()
+}
+
+/// How it ended with a program.
+enum Ended {
+    ByItself(io::Result<ExitStatus>),
+    TooLate,
+    /// This node may not send any more.
+    Replaced,
+}
+
+async fn run(spec: &Spec, batch: &Batch, loaded: &Loaded, words: Vec<String>) -> Option<Outcome> {
+    let _pipes = tokio::select! {
+        biased;
+        lease = descriptors::lease(Consumer::Pipe) => lease,
+        () = replaced(spec, batch) => return None,
+    };
+    let text = loaded.pieces();
+    let started = spawn_blocking(move || start(&words, &text)).await;
+    let mut child = match started.map_err(io::Error::other).flatten() {
+        Ok(child) => child,
+        Err(error) => {
+            let reason = format!("the program cannot be started: {error}");
+            return Some(classify::own(Class::Deferred, Status(4, 3, 5), reason));
+        }
+    };
+    let mut group = Group(child.id());
+    let limit = spec.settings.smtp_data_termination_timeout;
+    let said = Mutex::new(Vec::new());
+    let (out, err) = (child.stdout.take(), child.stderr.take());
+    let both = async { tokio::join!(hear(out, &said), hear(err, &said)) };
+    let mut hearing = pin!(maybe_done(both));
+    let listen = async {
+        hearing.as_mut().await;
+        pending::<Infallible>().await
+    };
+    let ended = tokio::select! {
+        biased;
+        status = child.wait() => Ended::ByItself(status),
+        () = replaced(spec, batch) => Ended::Replaced,
+        () = sleep(limit) => Ended::TooLate,
+        never = listen => match never {},
+    };
+    let result = match ended {
+        Ended::ByItself(Ok(status)) => {
+            group.0 = None;
+            // What was not said by then belongs to somebody else.
+            let _late = timeout(HEARD_AFTER, hearing).await;
+            Some(outcome(status, &said.lock()))
+        }
+        Ended::ByItself(Err(error)) => {
+            let reason = format!("the end of the program was not seen: {error}");
+            Some(classify::own(Class::Deferred, Status(4, 3, 0), reason))
+        }
+        Ended::TooLate => {
+            let reason = format!("the program did not end within {} s", limit.as_secs());
+            Some(classify::own(Class::Deferred, Status(4, 3, 0), reason))
+        }
+        Ended::Replaced => None,
+    };
+    group.end(&mut child).await;
+    result
+}
+
+/// Starts a program in a process group of its own. Blocks.
+fn start(words: &[String], text: &(Bytes, Bytes)) -> io::Result<Child> {
+    let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
+    Command::new(program)
+        .args(arguments)
+        .stdin(input([&text.0, &text.1])?)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .process_group(0)
+        .kill_on_drop(true)
+        .spawn()
+}
+
+/// The message as programs of this system read texts: with LF at the end of lines. No line end is cut
+/// by the end of a piece.
+fn input(pieces: [&[u8]; 2]) -> io::Result<File> {
+    let file = File::from(memfd_create("message", MemfdFlags::CLOEXEC)?);
+    let mut out = BufWriter::new(&file);
+    for piece in pieces {
+        let mut from = 0;
+        for end in memmem::find_iter(piece, b"\r\n") {
+            out.write_all(&piece[from..end])?;
+            out.write_all(b"\n")?;
+            from = end + 2;
+        }
+        out.write_all(&piece[from..])?;
+    }
+    out.flush()?;
+    drop(out);
+    (&file).rewind()?;
+    Ok(file)
+}
+
+/// Reads what a program says to its end, so that it never waits for somebody to listen.
+async fn hear(stream: Option<impl AsyncRead + Unpin>, said: &Mutex<Vec<u8>>) {
+    let Some(mut stream) = stream else { return };
+    let mut piece = [0; 512];
+    while let Ok(length @ 1..) = stream.read(&mut piece).await {
+        let mut said = said.lock();
+        let room = HEARD_MAX.saturating_sub(said.len());
+        said.extend_from_slice(&piece[..length.min(room)]);
+    }
+}
+
+/// Resolves when this node may not send any more for the partition of the message.
+async fn replaced(spec: &Spec, batch: &Batch) {
+    let mut looks = 0;
+    while looks < LOOKS {
+        sleep(LOOK_EVERY).await;
+        let may_send = spec.env.work.may_send(batch.claim.locator.group, batch.term);
+        looks = if may_send { 0 } else { looks + 1 };
+    }
+}
+
+/// What a program's end means, in its own words if it said any.
+fn outcome(status: ExitStatus, said: &[u8]) -> Outcome {
+    let (class, meaning) = status.code().map_or((Class::Deferred, Status(4, 3, 0)), meaning);
+    let said = String::from_utf8_lossy(said);
+    let said = said.replace(|c: char| c.is_control(), " ");
+    let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
+    let reason = if said.is_empty() { status.to_string() } else { format!("{status}: {said}") };
+    classify::own(class, meaning, reason)
+}
+
+/// Exit codes of `sysexits.h`. Others, as of a script that is broken, say nothing of the message: it
+/// is kept.
+const fn meaning(code: i32) -> (Class, Status) {
+    match code {
+        0 => (Class::Delivered, Status(2, 0, 0)),
+        // EX_USAGE, EX_DATAERR.
+        64 => (Class::Bounced, Status(5, 5, 4)),
+        65 => (Class::Bounced, Status(5, 5, 2)),
+        // EX_NOUSER, EX_NOHOST.
+        67 => (Class::Bounced, Status(5, 1, 1)),
+        68 => (Class::Bounced, Status(5, 1, 2)),
+        // EX_NOINPUT, EX_UNAVAILABLE, EX_SOFTWARE, EX_OSFILE.
+        66 | 69 | 70 | 72 => (Class::Bounced, Status(5, 3, 0)),
+        // EX_CANTCREAT, EX_TEMPFAIL, EX_PROTOCOL, EX_NOPERM, EX_CONFIG.
+        73 => (Class::Bounced, Status(5, 2, 0)),
+        75 => (Class::Deferred, Status(4, 0, 0)),
+        76 => (Class::Bounced, Status(5, 5, 0)),
+        77 => (Class::Bounced, Status(5, 7, 1)),
+        78 => (Class::Bounced, Status(5, 3, 5)),
+        // EX_OSERR and EX_IOERR are among them.
+        _ => (Class::Deferred, Status(4, 3, 0)),
+    }
+}
+
+/// A program with all that it has started, which is killed with it. None once it has ended by itself:
+/// what it left behind is meant to stay, and its number may be another's.
+struct Group(Option<u32>);
+
+impl Group {
+    /// Kills what there is to kill, and waits until the program has ended.
+    async fn end(&mut self, child: &mut Child) {
+        let Some(id) = self.0 else { return };
+        let killed = async {
+            if let Err(error) = Command::from(killer(id)).status().await {
+                tracing::warn!("what the program {id} has started cannot be killed: {error}");
+            }
+            child.kill().await
+        };
+        if !matches!(timeout(KILLED, killed).await, Ok(Ok(()))) {
+            tracing::warn!("the program {id} was killed and has not ended");
+        }
+        self.0 = None;
+    }
+}
+
+/// The session was dropped: the node stops.
+impl Drop for Group {
+    fn drop(&mut self) {
+        if let Some(id) = self.0
+            && let Err(error) = killer(id).status()
+        {
+            tracing::warn!("the program {id} cannot be killed: {error}");
+        }
+    }
+}
+
+/// Signals to process groups are out of reach for safe code here, and every shell can send them.
+fn killer(group: u32) -> std::process::Command {
+    let mut killer = std::process::Command::new("/bin/sh");
+    killer.args(["-c", "kill -9 \"-$1\"", "sh", &group.to_string()]);
+    killer.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    killer
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::process::ExitStatusExt as _;
+
+    use super::*;
+    use crate::session::agent::macros::tests::expanded;
+
+    #[test]
+    fn exit_codes_decide() {
+        for (code, class, status) in [
+            (0, Class::Delivered, "2.0.0"),
+            (1, Class::Deferred, "4.3.0"),
+            (64, Class::Bounced, "5.5.4"),
+            (65, Class::Bounced, "5.5.2"),
+            (66, Class::Bounced, "5.3.0"),
+            (67, Class::Bounced, "5.1.1"),
+            (68, Class::Bounced, "5.1.2"),
+            (69, Class::Bounced, "5.3.0"),
+            (70, Class::Bounced, "5.3.0"),
+            (71, Class::Deferred, "4.3.0"),
+            (72, Class::Bounced, "5.3.0"),
+            (73, Class::Bounced, "5.2.0"),
+            (74, Class::Deferred, "4.3.0"),
+            (75, Class::Deferred, "4.0.0"),
+            (76, Class::Bounced, "5.5.0"),
+            (77, Class::Bounced, "5.7.1"),
+            (78, Class::Bounced, "5.3.5"),
+            (127, Class::Deferred, "4.3.0"),
+        ] {
+            let found = outcome(ExitStatus::from_raw(code << 8), b"");
+            assert_eq!((found.class, found.status.to_string().as_str()), (class, status), "{code}");
+            assert!(found.reason.ends_with(&code.to_string()), "{}", found.reason);
+        }
+        let killed = outcome(ExitStatus::from_raw(11), b"one\n\x1b[1m two\r\n");
+        assert_eq!(killed.class, Class::Deferred);
+        assert!(killed.reason.ends_with(": one [1m two"), "{}", killed.reason);
+    }
+
+    #[test]
+    fn a_value_is_one_argument_and_no_option() {
+        let command =
+            |words: &[&str]| words.iter().map(|&word| word.to_owned()).collect::<Vec<_>>();
+        let check = |recipient: &str, words: &[&str], expected: Option<&[&str]>| {
+            expanded(recipient, false, |macros| {
+                let found = arguments(&command(words), macros);
+                assert_eq!(found.as_deref().ok(), expected.map(command).as_deref());
+            });
+        };
+        check("b@x.example", &["/p", "--to=$to", "$user"], Some(&["/p", "--to=b@x.example", "b"]));
+        let hostile = "\"$(id) ; b\"@x.example";
+        check(hostile, &["/p", "$user", "-a"], Some(&["/p", "\"$(id) ; b\"", "-a"]));
+        check("-rf@x.example", &["/p", "$user"], None);
+        check("\"-rf\"@x.example", &["/p", "$user"], None);
+        check("b..c@x.example", &["/p", "/m/$user"], Some(&["/p", "/m/b..c"]));
+        check("../../b@x.example", &["/p", "/m/$user"], None);
+        check("\"b/..\"@x.example", &["/p", "m=$user"], None);
+        check("-rf@x.example", &["/p", "u=$user", "-$user"], Some(&["/p", "u=-rf", "--rf"]));
+        // The envelope id of the message, which its sender chose.
+        check("b@x.example", &["/p", "$envid"], None);
+    }
+
+    #[test]
+    fn programs_read_lines_that_end_in_lf() {
+        for (body, expected) in [("a\r\n\r\nb\r\n", "a\n\nb\n"), ("a", "a"), ("", "")] {
+            let read = io::read_to_string(input([b"", body.as_bytes()]).unwrap()).unwrap();
+            assert_eq!(read, expected);
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! The connection phase of a session: host selection, source address, TCP and STARTTLS.
+
+mod dial;
+mod host;
+pub(crate) mod hosts;
+mod origin;
+pub(crate) mod source_ip;
+mod starttls;
+mod tls_skip;

@@ -1,0 +1,67 @@
+//! The connection itself: straight, or through the node or the proxy that has the source address.
+
+use std::net::{IpAddr, SocketAddr};
+
+use tokio::sync::watch;
+
+use super::origin::Origin;
+use crate::route::connection::{self, ConnectError, Wire};
+use crate::route::egress::{NoTunnel, Route, Tunnel};
+use crate::route::proxies;
+use crate::session::Spec;
+
+/// Why there is no connection.
+pub(crate) enum NoConnection {
+    /// The server cannot be reached.
+    Server(String),
+    /// The source address cannot be used, or its node or proxy is gone: another one may do.
+    Origin(String),
+}
+
+/// A connection, and what there is to know of it.
+pub(crate) struct Reached {
+    pub(crate) wire: Wire,
+    /// Its own address, as far as this node can know.
+    pub(crate) local: Option<SocketAddr>,
+    pub(crate) leaving: Option<watch::Receiver<bool>>,
+}
+
+/// Connects to `address`, straight or through who has the source address.
+pub(crate) async fn reach(
+    spec: &Spec,
+    origin: Origin<'_>,
+    source: Option<IpAddr>,
+    address: SocketAddr,
+) -> Result<Reached, NoConnection> {
+    let timeout = spec.settings.connect_timeout;
+    if let (Some(source), Some(way)) = (source, origin.way()) {
+        let source = SocketAddr::new(source, way.port);
+        let connected = proxies::connect(&spec.env, way, source, address, timeout).await;
+        let stream = connected.map_err(NoConnection::Origin)?;
+        return Ok(Reached { wire: Wire::Straight(stream), local: None, leaving: None });
+    }
+    let (Some(source), Some(node)) = (source, origin.node) else {
+        return match connection::connect(address, source, timeout).await {
+            Ok(stream) => {
+                let local = stream.local_addr().ok();
+                Ok(Reached { wire: Wire::Straight(stream), local, leaving: None })
+            }
+            Err(ConnectError::Server(reason)) => Err(NoConnection::Server(reason)),
+            Err(ConnectError::Source(reason)) => {
+                let others = source.is_some_and(|source| spec.env.egress.missing(source));
+                let why = if others { NoConnection::Origin } else { NoConnection::Server };
+                Err(why(reason))
+            }
+        };
+    };
+    let route = Route { source, destination: address, timeout };
+    match spec.env.egress.connect(node, route).await {
+        Ok(Tunnel { local, stream, leaving }) => {
+            Ok(Reached { wire: Wire::tunnel(stream), local: Some(local), leaving: Some(leaving) })
+        }
+        Err(NoTunnel::Server(reason)) => Err(NoConnection::Server(reason)),
+        Err(NoTunnel::Node(reason)) => {
+            Err(NoConnection::Origin(format!("cannot send from {source} on {node}: {reason}")))
+        }
+    }
+}

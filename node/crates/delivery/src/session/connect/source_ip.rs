@@ -1,0 +1,240 @@
+//! Which local address a connection has, and on which node: one that exists, under the limits of
+//! each address.
+
+use std::collections::VecDeque;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use convoy_base::clock::{Instant, monotonic};
+use convoy_config::settings::SourceHost;
+
+use super::origin::{self, Origin};
+use crate::backoff::Occasion;
+use crate::limits::{Bound, OfHost, OfSources};
+use crate::route::plan;
+use crate::session::Spec;
+
+/// When all addresses are in use, they are looked at again after this time.
+const AGAIN_AFTER: Duration = Duration::from_secs(1);
+/// Origins of which no connection came that are tried for one host.
+const ORIGINS_MAX: usize = 4;
+
+/// Why there is no address to connect from.
+pub(crate) enum NoSource {
+    /// None exists on a node that is up, or none could be used.
+    Nowhere(String),
+    /// Their limits are reached until then.
+    Held(Instant),
+}
+
+/// Is the connection counted by the limits on opening connections?
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Counted {
+    No,
+    /// By the destination; under limits of source addresses it is not, before it is known that
+    /// there is an address for it.
+    ByDestination,
+    /// It was, for an origin of which no connection came.
+    Already,
+}
+
+/// An origin that may open a connection; its places are taken.
+struct Admitted<'a> {
+    origin: Origin<'a>,
+    address: Option<IpAddr>,
+    places: Vec<Bound>,
+    /// Limits on opening connections, those of the queue included.
+    connects: Vec<Bound>,
+    /// The next connection is counted already.
+    counted: bool,
+}
+
+/// The local address of connections to one host.
+pub(crate) struct Choice<'a> {
+    spec: &'a Spec,
+    sources: &'a [SourceHost],
+    to: SocketAddr,
+    of_host: OfHost,
+    /// What may be used, the one in use included.
+    left: VecDeque<Origin<'a>>,
+    failed: usize,
+    now: Admitted<'a>,
+}
+
+impl<'a> Choice<'a> {
+    /// The first origin in turn that exists and that its limits allow a connection to `to`.
+    /// `counted` tells whether the destination has counted the connection.
+    pub(crate) async fn of(
+        spec: &'a Spec,
+        sources: &'a [SourceHost],
+        (to, of_host): (SocketAddr, OfHost),
+        turn: usize,
+        counted: bool,
+    ) -> Result<Self, NoSource> {
+        let env = &spec.env;
+        let left = origin::of(sources, to.ip(), env.egress.as_ref(), &env.proxies, turn);
+        let left = enabled(spec, left.map_err(NoSource::Nowhere)?, to)?;
+        let counted = if counted { Counted::ByDestination } else { Counted::No };
+        let now = admit_first(spec, &left, (to, &of_host), counted).await;
+        let now = now.map_err(NoSource::Held)?;
+        Ok(Self { spec, sources, to, of_host, left, failed: 0, now })
+    }
+
+    pub(crate) const fn origin(&self) -> Origin<'a> {
+        self.now.origin
+    }
+
+    /// None leaves the choice to the system.
+    pub(crate) const fn address(&self) -> Option<IpAddr> {
+        self.now.address
+    }
+
+    /// What the connection has of limits on its source address and its host.
+    pub(crate) fn places(&self) -> &[Bound] {
+        &self.now.places
+    }
+
+    /// The origin in use does not do: takes the next one. `connected` tells whether a connection
+    /// was made from it, which is counted then.
+    pub(crate) async fn next(&mut self, reason: String, connected: bool) -> Result<(), NoSource> {
+        self.give_back();
+        let bad = self.now.origin;
+        let env = &self.spec.env;
+        let is_down =
+            |origin: &Origin<'_>| origin.way().is_some_and(|way| env.proxies.is_down(way));
+        self.left.retain(|origin| *origin != bad && !is_down(origin));
+        // One proxy that fails is one less for everybody: all of the list are tried.
+        self.failed += usize::from(bad.way().is_none());
+        if self.left.is_empty() || self.failed >= ORIGINS_MAX {
+            // When all have gone meanwhile, that says more than how the last one failed.
+            let egress = env.egress.as_ref();
+            let gone = origin::of(self.sources, self.to.ip(), egress, &env.proxies, 0).err();
+            return Err(NoSource::Nowhere(gone.unwrap_or(reason)));
+        }
+        let counted = if connected { Counted::No } else { Counted::Already };
+        let next = admit_first(self.spec, &self.left, (self.to, &self.of_host), counted).await;
+        self.now = next.map_err(NoSource::Held)?;
+        Ok(())
+    }
+
+    /// Waits until a connection may be opened, the first one or another.
+    pub(crate) async fn ready(&mut self) {
+        if !std::mem::take(&mut self.now.counted) {
+            wait(self.spec, &self.now.connects).await;
+        }
+    }
+
+    /// No connection came of it.
+    pub(crate) fn give_back(&mut self) {
+        let places = std::mem::take(&mut self.now.places);
+        self.spec.env.limits.give_back(&self.spec.permit, &places);
+    }
+}
+
+/// Is there an address for connections to this host that the queue may use?
+pub(crate) fn is_left(spec: &Spec, to: SocketAddr) -> bool {
+    let sources = plan::sources(&spec.config, &spec.queue.vmta).unwrap_or_default();
+    let is_of_kind = |source: &&SourceHost| source.address.is_ipv4() == to.is_ipv4();
+    let mut sources = sources.iter().filter(is_of_kind);
+    sources.any(|source| !spec.env.modes.is_disabled(&spec.queue, source.address))
+}
+
+/// Drops the addresses that the queue must not use.
+fn enabled<'a>(
+    spec: &Spec,
+    mut origins: VecDeque<Origin<'a>>,
+    to: SocketAddr,
+) -> Result<VecDeque<Origin<'a>>, NoSource> {
+    let modes = &spec.env.modes;
+    if !modes.disables() {
+        return Ok(origins);
+    }
+    let address = |origin: &Origin<'_>| origin.address().or_else(|| system_choice(to));
+    origins.retain(|o| address(o).is_none_or(|source| !modes.is_disabled(&spec.queue, source)));
+    if origins.is_empty() {
+        let reason = format!("All SMTP sources for queue {} are now disabled.", spec.queue);
+        modes.note(&spec.queue, &spec.settings, Occasion::NoSource, &reason);
+        return Err(NoSource::Nowhere(reason));
+    }
+    Ok(origins)
+}
+
+/// The first origin that the limits admit. Else when to look again. A proxy at its limits is not
+/// down: those behind it in the list do not take over.
+async fn admit_first<'a>(
+    spec: &Spec,
+    origins: &VecDeque<Origin<'a>>,
+    (to, of_host): (SocketAddr, &OfHost),
+    counted: Counted,
+) -> Result<Admitted<'a>, Instant> {
+    let limits = OfSources::new(&spec.settings, &spec.queue);
+    let unlimited = |origin: Origin<'a>| {
+        let (address, connects) = (origin.address(), spec.connects.clone());
+        let counted = counted != Counted::No;
+        Admitted { origin, address, places: Vec::new(), connects, counted }
+    };
+    if !limits.any() && !of_host.any() {
+        return Ok(unlimited(origins.front().copied().unwrap_or(Origin::SYSTEM)));
+    }
+    let is_counted = match counted {
+        Counted::No => false,
+        Counted::ByDestination => !limits.any(),
+        Counted::Already => true,
+    };
+    let mut again = None;
+    let place = origins.front().map_or(0, Origin::place);
+    for origin in origins.iter().copied().take_while(|origin| origin.place() == place) {
+        let Some(address) = origin.address().or_else(|| system_choice(to)) else {
+            // The system has no way to the server, and says so to whoever connects.
+            return Ok(unlimited(origin));
+        };
+        match admit(spec, &limits, of_host, address) {
+            Ok(places) => {
+                if !is_counted {
+                    wait(spec, &spec.connects).await;
+                }
+                let connects = spec.connects.iter().cloned().chain(limits.connects(address));
+                let (connects, address) = (connects.collect(), Some(address));
+                return Ok(Admitted { origin, address, places, connects, counted: true });
+            }
+            Err(when) => again = Some(again.map_or(when, |again: Instant| again.min(when))),
+        }
+    }
+    Err(again.unwrap_or_else(|| monotonic() + AGAIN_AFTER))
+}
+
+/// Takes what a connection from `address` needs; gives the places.
+fn admit(
+    spec: &Spec,
+    limits: &OfSources<'_>,
+    of_host: &OfHost,
+    address: IpAddr,
+) -> Result<Vec<Bound>, Instant> {
+    let mut places = limits.places(address);
+    places.extend(of_host.places(address));
+    if !spec.env.limits.extend(&spec.permit, &places) {
+        return Err(monotonic() + AGAIN_AFTER);
+    }
+    let spent = spec.env.limits.spend(&limits.connects(address), 1, monotonic());
+    if let Err(when) = spent {
+        spec.env.limits.give_back(&spec.permit, &places);
+        return Err(when);
+    }
+    Ok(places)
+}
+
+/// Waits until the rates allow another connection.
+async fn wait(spec: &Spec, connects: &[Bound]) {
+    while let Err(when) = spec.env.limits.spend(connects, 1, monotonic()) {
+        tokio::time::sleep_until(when.into()).await;
+    }
+}
+
+/// The address that the system would use, if it has a way at all. Nothing is sent to find out.
+pub(crate) fn system_choice(to: SocketAddr) -> Option<IpAddr> {
+    let any: SocketAddr =
+        if to.is_ipv4() { ([0, 0, 0, 0], 0).into() } else { ([0u16; 8], 0).into() };
+    let socket = std::net::UdpSocket::bind(any).ok()?;
+    socket.connect(to).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}

@@ -1,0 +1,105 @@
+//! Tells the queue what was done, until it knows it or somebody else is responsible.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::monotonic;
+use convoy_base::id::{GroupId, Locator};
+use convoy_state::api::ReportError;
+use convoy_state::codec::entry_size::split_report;
+use convoy_state::model::Report;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::context::Environment;
+use crate::outcome::hold;
+use crate::outcome::results::Results;
+
+/// Between two tries to record the same results.
+const AGAIN_AFTER: Duration = Duration::from_millis(250);
+/// How long a result waits until earlier attempts with an unknown result are marked.
+const MARK_PATIENCE: Duration = Duration::from_secs(5);
+/// Between two looks at whether they are.
+const MARK_POLL: Duration = Duration::from_millis(5);
+/// Large attempts of one partition that build and record their rows at the same time.
+const LARGE_AT_ONCE: usize = 2;
+
+/// Bounds the memory of large reports. Each partition has its own permits, so that one without a
+/// majority does not block the others.
+#[derive(Debug, Default)]
+pub(crate) struct LargeReports(Mutex<HashMap<GroupId, Arc<Semaphore>>>);
+
+impl LargeReports {
+    async fn permit(&self, group: GroupId) -> Option<OwnedSemaphorePermit> {
+        let new = || Arc::new(Semaphore::new(LARGE_AT_ONCE));
+        let permits = Arc::clone(self.0.lock().entry(group).or_insert_with(new));
+        permits.acquire_owned().await.ok()
+    }
+}
+
+/// Records `reports`. A message that was sent and is not recorded would be sent again, so this
+/// does not give up while this node is the one that sends. False when it is not any more, and when
+/// recipients had to be held because their result cannot be recorded.
+pub(crate) async fn settle(env: &Environment, term: u64, reports: Vec<Report>) -> bool {
+    let parts: Vec<Report> = reports.into_iter().flat_map(split_report).collect();
+    record_all(env, term, parts.into_iter()).await
+}
+
+/// The same for the results of an attempt. If they are large, the caller must keep polling this
+/// future, because it holds a permit that others wait for.
+pub(crate) async fn settle_results(env: &Environment, term: u64, results: Results<'_>) -> bool {
+    let group = results.locator().group;
+    let _permit = if results.is_large() { env.large_reports.permit(group).await } else { None };
+    record_all(env, term, results).await
+}
+
+async fn record_all(env: &Environment, term: u64, reports: impl Iterator<Item = Report>) -> bool {
+    let mut is_complete = true;
+    for report in reports {
+        wait_for_marks(env, report.locator, term).await;
+        let group = report.locator.group;
+        match until_recorded(env, group, term, || env.work.report(term, &report)).await {
+            Ok(()) => env.board.counters.count_failures(&report),
+            Err(ReportError::TooLarge) => {
+                is_complete = false;
+                if !Box::pin(hold::after_refusal(env, term, &report)).await {
+                    return false;
+                }
+            }
+            Err(ReportError::Stopping | ReportError::LostLeadership) => return false,
+        }
+    }
+    is_complete
+}
+
+/// Repeats `propose` as long as it fails for lack of a leader and this node is responsible.
+pub(crate) async fn until_recorded<'a>(
+    env: &Environment,
+    group: GroupId,
+    term: u64,
+    propose: impl Fn() -> BoxFuture<'a, Result<(), ReportError>>,
+) -> Result<(), ReportError> {
+    loop {
+        match propose().await {
+            Err(ReportError::LostLeadership) if env.work.is_responsible(group, term) => {
+                tokio::time::sleep(AGAIN_AFTER).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+/// A new leader may deliver a message before the interrupted attempt of its predecessor is marked.
+/// The result waits for that mark, so that its accounting row is flagged as a possible duplicate.
+async fn wait_for_marks(env: &Environment, message: Locator, term: u64) {
+    let until = monotonic() + MARK_PATIENCE;
+    while env.doubts.awaits_mark(message, term)
+        && env.work.is_responsible(message.group, term)
+        && !env.is_stopping()
+        && monotonic() < until
+    {
+        tokio::time::sleep(MARK_POLL).await;
+    }
+}

@@ -1,0 +1,73 @@
+//! What operators hear of a message that was tried: events of its queue, and a line in the log.
+
+use convoy_base::clock::Timestamp;
+use convoy_message::{Class, Envelope, Outcome};
+use convoy_state::activity::EventKind;
+
+use crate::observe::status::RECIPIENT_EVENTS_MAX;
+use crate::outcome::results::Results;
+use crate::session::Spec;
+use crate::session::send::prepare::Loaded;
+
+/// Recipients that were not delivered are events of their queue. One of a message is enough, unless
+/// `track-recipient-events` asks for them.
+pub(crate) fn refusals(spec: &Spec, results: &Results<'_>, loaded: &Loaded) {
+    let most = if spec.settings.events.tracks_recipients { RECIPIENT_EVENTS_MAX } else { 1 };
+    let refused = results.remaining().filter(|result| result.outcome.class != Class::Delivered);
+    for result in refused.take(most) {
+        let recipient = &loaded.stored.envelope.recipients[usize::from(result.recipient)];
+        let Outcome { reply, reason, .. } = &result.outcome;
+        let what = if reply.is_empty() { reason } else { reply };
+        let text = format!("{}: {what}", recipient.address);
+        spec.env.board.event(&spec.queue, EventKind::Recipient, Timestamp::now(), &text);
+    }
+}
+
+/// The line for `log-messages`.
+pub(crate) fn line(spec: &Spec, results: &Results<'_>, loaded: &Loaded) -> String {
+    let Envelope { id, sender, recipients, size_bytes, .. } = &loaded.stored.envelope;
+    let first = results.remaining().next().map(|result| usize::from(result.recipient));
+    let first = first.and_then(|first| recipients.get(first)).map(|to| to.address.to_string());
+    let others = match results.remaining().count().saturating_sub(1) {
+        0 => String::new(),
+        others => format!(" and {others} more"),
+    };
+    let outcomes = summary(results.remaining().map(|result| result.outcome.class));
+    let to = first.unwrap_or_default();
+    format!(
+        "{}: message {id} of {size_bytes} bytes from <{sender}> to <{to}>{others}: {outcomes}",
+        spec.queue
+    )
+}
+
+/// How many recipients ended how.
+fn summary(classes: impl Iterator<Item = Class>) -> String {
+    let mut counts = [(0, "delivered"), (0, "bounced"), (0, "to be tried again")];
+    for class in classes {
+        let place = match class {
+            Class::Delivered => 0,
+            Class::Bounced => 1,
+            Class::Deferred => 2,
+        };
+        counts[place].0 += 1;
+    }
+    let some = counts.into_iter().filter(|(count, _)| *count > 0);
+    some.map(|(count, what)| format!("{count} {what}")).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outcomes_are_counted_and_what_there_was_none_of_is_left_out() {
+        use Class::{Bounced, Deferred, Delivered};
+        for (classes, expected) in [
+            (&[Delivered][..], "1 delivered"),
+            (&[Deferred, Bounced, Deferred], "1 bounced, 2 to be tried again"),
+            (&[Bounced, Delivered, Deferred], "1 delivered, 1 bounced, 1 to be tried again"),
+        ] {
+            assert_eq!(summary(classes.iter().copied()), expected);
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! From a batch to a message that may begin: loaded, signed, and counted as under way.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::Locator;
+use convoy_config::{Config, DomainSettings};
+use convoy_message::RequireTls;
+use convoy_smtp::client::{Rcpt, Transaction};
+use convoy_state::activity::EventKind;
+use convoy_state::meta::queue_pattern::Held;
+use convoy_state::model::{BodyFault, Stored, Waiting, Whole};
+use convoy_tls::policy::Situation;
+
+use super::transfer::{After, Transferred, is_disabled};
+use super::{no_attempt, requiretls, spf_check};
+use crate::content::body_cache::SHORT_BYTES;
+use crate::content::dkim::{Letter, Signatures};
+use crate::content::rewrite::{self, Section};
+use crate::destination::cursor::Batch;
+use crate::limits::Stage;
+use crate::messages::BatchEnd;
+use crate::observe::trace::{About, Dialogue};
+use crate::outcome::hold;
+use crate::outcome::in_flight::Transaction as UnderWay;
+use crate::session::connect::hosts::{Link, Purpose};
+use crate::session::result::record::report_fault;
+use crate::session::{Spec, rollup};
+
+/// How long a session waits for room for a long message. Its server waits meanwhile, too.
+const ROOM_PATIENCE: Duration = Duration::from_secs(30);
+/// The end of a batch whose message is finished.
+const GONE: BatchEnd = BatchEnd::Reported { later: None };
+
+/// A batch with what it is about.
+pub(crate) struct Loaded {
+    pub(crate) stored: Stored,
+    pub(crate) waiting: Vec<Waiting>,
+    /// Fields that this attempt puts before the message: its signatures.
+    pub(crate) head: Bytes,
+    /// The message as it is stored.
+    pub(crate) body: Bytes,
+    /// What it is sent with in the place of its own header section.
+    pub(crate) section: Option<Section>,
+    /// Some of its recipients need another connection: these are left to it.
+    pub(crate) is_part: bool,
+    /// What its domain asks of encryption, where the connection was opened for another one.
+    pub(crate) situation: Option<Situation>,
+}
+
+impl Loaded {
+    const fn is_long(&self) -> bool {
+        self.stored.envelope.size_bytes > SHORT_BYTES
+    }
+
+    fn has_unknown(&self) -> bool {
+        self.waiting.iter().any(|waiting| waiting.unknown.is_some())
+    }
+
+    /// The message as it is sent, without signatures, in two pieces. The first one is whole lines, and
+    /// mostly empty.
+    pub(crate) fn pieces(&self) -> (Bytes, Bytes) {
+        match &self.section {
+            Some(Section { text, rest }) => (text.clone(), self.body.slice(*rest..)),
+            None => (Bytes::new(), self.body.clone()),
+        }
+    }
+}
+
+/// Loads what of a batch is still to be done; or says why there is nothing to do. It is not tried
+/// when no room for a long message comes in time.
+pub(crate) async fn load(spec: &Spec, batch: &Batch) -> Result<Loaded, BatchEnd> {
+    let locator = batch.claim.locator;
+    let Whole { stored, body } = match at_once(spec, locator).await? {
+        Whole { stored, body: None } if stored.envelope.size_bytes > SHORT_BYTES => {
+            Box::pin(in_turn(spec, locator, stored.envelope.size_bytes)).await?
+        }
+        whole => whole,
+    };
+    let Some(body) = body else {
+        // No fault is known if the body was repaired just now; the next look finds it.
+        let fault = spec.env.work.body_fault(locator).unwrap_or(BodyFault::Unavailable);
+        let loaded = select(spec, batch, stored, Bytes::new())?;
+        return Err(Box::pin(report_fault(spec, batch, &loaded, fault)).await);
+    };
+    let mut loaded = select(spec, batch, stored, body)?;
+    if loaded.has_unknown() {
+        Box::pin(hold_repeated(spec, batch, &mut loaded)).await?;
+    }
+    Ok(loaded)
+}
+
+/// The same for a session that has another message: it must not wait for room, or for the queue.
+pub(crate) async fn load_ahead(spec: &Spec, batch: &Batch) -> Result<Loaded, BatchEnd> {
+    let Whole { stored, body } = at_once(spec, batch.claim.locator).await?;
+    let loaded = select(spec, batch, stored, body.ok_or(BatchEnd::NotTried)?)?;
+    if loaded.has_unknown() { Err(BatchEnd::NotTried) } else { Ok(loaded) }
+}
+
+/// Holds the recipients that were sent too often without a recorded result, and leaves them out.
+async fn hold_repeated(spec: &Spec, batch: &Batch, loaded: &mut Loaded) -> Result<(), BatchEnd> {
+    let (locator, id) = (loaded.stored.locator, loaded.stored.envelope.id);
+    let repeated: Vec<Waiting>;
+    (repeated, loaded.waiting) = std::mem::take(&mut loaded.waiting)
+        .into_iter()
+        .partition(|waiting| spec.env.unknown_attempts.are_too_many(locator, waiting));
+    if !hold::after_unknown_results(&spec.env, batch.term, (locator, id), &repeated).await {
+        return Err(BatchEnd::Lost);
+    }
+    if loaded.waiting.is_empty() { Err(GONE) } else { Ok(()) }
+}
+
+/// A message, with its bytes if they are few, or in memory and have room there.
+async fn at_once(spec: &Spec, locator: Locator) -> Result<Whole, BatchEnd> {
+    let mut whole = spec.env.work.whole(locator, SHORT_BYTES).await.ok_or(GONE)?;
+    if whole.stored.envelope.size_bytes > SHORT_BYTES {
+        whole.body = spec.env.bodies.at_once(locator, &spec.queue.domain, whole.body);
+    }
+    Ok(whole)
+}
+
+/// A long message, when there is room for it; without its body if that cannot be read.
+async fn in_turn(spec: &Spec, locator: Locator, size_bytes: u64) -> Result<Whole, BatchEnd> {
+    let read = async || spec.env.work.body(locator).await;
+    let body = tokio::select! {
+        biased;
+        body = spec.env.bodies.in_turn(locator, &spec.queue.domain, size_bytes, read) => body,
+        () = spec.env.stopped() => return Err(BatchEnd::NotTried),
+        () = spec.permit.recalled() => return Err(BatchEnd::NotTried),
+        () = tokio::time::sleep(ROOM_PATIENCE) => {
+            let text = "large messages wait for each other: max-bytes-in-delivery is in use";
+            spec.env.board.event(&spec.queue, EventKind::Queue, Timestamp::now(), text);
+            return Err(BatchEnd::NotTried);
+        }
+    };
+    // An operator may have paused the queue meanwhile, or deleted or held recipients.
+    if spec.is_paused() {
+        return Err(BatchEnd::NotTried);
+    }
+    Ok(Whole { stored: spec.env.work.load(locator).await.ok_or(GONE)?, body })
+}
+
+/// Those of a message's recipients that this batch is to try now.
+fn select(spec: &Spec, batch: &Batch, mut stored: Stored, body: Bytes) -> Result<Loaded, BatchEnd> {
+    let paused = stored
+        .envelope
+        .job
+        .as_ref()
+        .is_some_and(|job| Held::new(&spec.env.switches.borrow()).is_job_paused(job));
+    if paused {
+        return Err(BatchEnd::SetAside);
+    }
+    let wanted = |waiting: &Waiting| {
+        let recipient = stored.envelope.recipients.get(usize::from(waiting.recipient));
+        !waiting.held
+            && batch.claim.recipients.contains(&waiting.recipient)
+            && recipient.is_some_and(|recipient| recipient.queue == spec.queue)
+    };
+    // An attempt that ended while the queue was read may have put some off.
+    let now = Timestamp::now();
+    let (waiting, later): (Vec<_>, Vec<_>) =
+        stored.waiting.iter().filter(|w| wanted(w)).cloned().partition(|w| w.due <= now);
+    if waiting.is_empty() {
+        return Err(BatchEnd::Reported { later: later.iter().map(|w| w.due).min() });
+    }
+    stored.waiting.clear();
+    let (config, settings) = settings_now(spec);
+    let vmta = &spec.queue.vmta;
+    rewrite::readdress(&config, vmta, &mut stored.envelope);
+    let section = rewrite::section(&config, &settings, vmta, &stored.envelope, &body, now);
+    let (head, is_part, situation) = (Bytes::new(), false, None);
+    Ok(Loaded { stored, waiting, head, body, section, is_part, situation })
+}
+
+/// What a message is given on its way out is said by the settings as they are now: a session may be
+/// older.
+fn settings_now(spec: &Spec) -> (Arc<Config>, Arc<DomainSettings>) {
+    let config = spec.env.config.load_full();
+    let settings = if Arc::ptr_eq(&config, &spec.config) {
+        Arc::clone(&spec.settings)
+    } else {
+        config.queue(&spec.queue.domain, &spec.queue.vmta)
+    };
+    (config, settings)
+}
+
+/// A message that is loaded and signed, and may begin.
+pub(crate) struct Prepared {
+    pub(crate) batch: Batch,
+    pub(crate) under_way: UnderWay,
+    pub(crate) loaded: Loaded,
+    /// Its first commands went out behind the end of the message before it.
+    pub(crate) has_begun: bool,
+}
+
+/// The message as the protocol sends it.
+pub(crate) fn transaction(loaded: &Loaded) -> Transaction {
+    let envelope = &loaded.stored.envelope;
+    let rcpt = |waiting: &Waiting| {
+        let recipient = &envelope.recipients[usize::from(waiting.recipient)];
+        Rcpt {
+            address: recipient.address.clone(),
+            notify: recipient.notify,
+            orcpt: recipient.orcpt.clone(),
+        }
+    };
+    let (section, body) = loaded.pieces();
+    let head = match section.is_empty() {
+        true => loaded.head.clone(),
+        false => [loaded.head.as_ref(), &section].concat().into(),
+    };
+    Transaction {
+        sender: envelope.sender.clone(),
+        recipients: loaded.waiting.iter().map(rcpt).collect(),
+        head,
+        body,
+        body_type: envelope.body_type,
+        smtputf8: envelope.smtputf8,
+        ret: envelope.ret,
+        envid: envelope.envid.clone(),
+        require_tls: envelope.require_tls == RequireTls::Required,
+    }
+}
+
+/// The signatures of the message.
+async fn sign(spec: &Spec, loaded: &Loaded) -> Signatures {
+    let (config, settings) = settings_now(spec);
+    let letter = Letter {
+        config: &config,
+        settings: &settings,
+        vmta: &spec.queue.vmta,
+        stored: &loaded.stored,
+        message: &loaded.body,
+        section: loaded.section.as_ref(),
+        now: Timestamp::now(),
+    };
+    spec.env.signer.sign(&letter).await
+}
+
+fn must_leave(spec: &Spec, link: &Link) -> bool {
+    spec.permit.stage() > Stage::Stay || spec.is_restrained() || is_disabled(spec, link)
+}
+
+/// Makes a message ready to begin over this session, or over one that is fit for it.
+pub(crate) async fn prepare(
+    spec: &Spec,
+    link: &mut Link,
+    mut batch: Batch,
+) -> Result<Prepared, Transferred> {
+    let ready = |result| Transferred { result, after: After::Ready };
+    let leave = Transferred { result: BatchEnd::NotTried, after: After::Quit };
+    if must_leave(spec, link) {
+        return Err(leave);
+    }
+    let mut loaded = match load(spec, &batch).await {
+        Err(BatchEnd::NotTried) => return Err(leave),
+        // It may have waited for room.
+        Ok(loaded) if loaded.is_long() && must_leave(spec, link) => return Err(leave),
+        loaded => loaded.map_err(ready)?,
+    };
+    if let Some(end) = no_attempt::put_off(spec, &batch, &loaded).await {
+        return Err(ready(end));
+    }
+    let require = loaded.stored.envelope.require_tls;
+    // Before the transaction begins, which a hand-over would wait for.
+    if spec.is_shared {
+        Box::pin(rollup::fit(spec, link, &mut batch, &mut loaded)).await?;
+    } else if link.protection.carries(require).is_err() {
+        requiretls::move_to(spec, link, &batch, &loaded, Purpose::messages(require)).await?;
+    }
+    if spec.settings.check_spf_outbound {
+        let refused = spf_check::refused(spec, &batch, &loaded, link.source, &link.path);
+        if let Some(end) = Box::pin(refused).await {
+            // The others are still due.
+            let left = loaded.is_part && end != BatchEnd::Lost;
+            return Err(ready(if left { BatchEnd::NotTried } else { end }));
+        }
+    }
+    take_up(spec, &link.driver.dialogue, batch, loaded).await.map_err(|_| ready(BatchEnd::Lost))
+}
+
+/// Signs a message, and counts its transaction as begun. The batch comes back when this node must not
+/// begin it.
+pub(crate) async fn take_up(
+    spec: &Spec,
+    dialogue: &Dialogue,
+    batch: Batch,
+    mut loaded: Loaded,
+) -> Result<Prepared, Batch> {
+    let signatures = sign(spec, &loaded).await;
+    signatures.lines.iter().for_each(|line| dialogue.say(About::Command, line));
+    loaded.head = Bytes::from(signatures.fields);
+    match spec.env.begin(batch.claim.locator.group, batch.term) {
+        Some(under_way) => Ok(Prepared { batch, under_way, loaded, has_begun: false }),
+        None => Err(batch),
+    }
+}

@@ -1,0 +1,458 @@
+//! Doubles for the tests of delivery: a queue in memory, a resolver with a table, and a small
+//! SMTP server.
+
+mod names;
+mod sink;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
+use convoy_message::address::{Address, ReversePath};
+use convoy_message::{
+    Class, Envelope, Notify, Outcome, Recipient, Record, RequireTls, Schedule, Span,
+};
+use convoy_state::api::{Doubts, ReportError, Ticket, Work};
+use convoy_state::codec;
+use convoy_state::model::{
+    Arrivals, BodyFault, Due, FinalDot, Report, Start, Stored, Switches, Waiting, Wake, Whole,
+};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::{Notify as Bell, watch};
+
+pub(crate) use self::names::{Noted, Policies, Table};
+pub(crate) use self::sink::{Behaviour, Sink, Tls, accepting};
+
+pub(crate) const GROUP: GroupId = GroupId(2);
+pub(crate) const TERM: u64 = 3;
+
+/// What a test queue holds and was told.
+#[derive(Default)]
+pub(crate) struct State {
+    pub(crate) messages: BTreeMap<Locator, (Stored, Bytes)>,
+    pub(crate) reports: Vec<Report>,
+    pub(crate) records: Vec<Record>,
+    /// Transactions at their final dot, and whether their results are known.
+    pub(crate) dots: Vec<(FinalDot, Option<bool>)>,
+    /// The most that were without a known result at a time.
+    pub(crate) most_in_doubt: usize,
+    wakes: Vec<Wake>,
+    next: u64,
+}
+
+impl State {
+    /// Final and temporary results, in the order of their reports.
+    pub(crate) fn outcomes(&self) -> Vec<Outcome> {
+        let results = self.reports.iter().flat_map(|report| &report.results);
+        results.map(|result| result.outcome.clone()).collect()
+    }
+
+    pub(crate) fn count(&self, class: Class) -> usize {
+        self.outcomes().iter().filter(|outcome| outcome.class == class).count()
+    }
+
+    /// Rows of all reports.
+    pub(crate) fn rows(&self) -> Vec<Record> {
+        let results = self.reports.iter().flat_map(|report| &report.results);
+        let rows = results.filter_map(|result| result.record.as_ref());
+        rows.map(|row| codec::read_record(row).unwrap()).collect()
+    }
+}
+
+/// A queue in memory with one partition.
+pub(crate) struct FakeQueue {
+    state: Mutex<State>,
+    bell: Bell,
+    woken: Bell,
+    pub(crate) may_send: Mutex<bool>,
+    /// So many reports are refused, though nobody else leads.
+    pub(crate) refusals: Mutex<u32>,
+    /// The next reading panics.
+    pub(crate) panics: Mutex<bool>,
+    /// Pages that were read.
+    pub(crate) reads: Mutex<u32>,
+    /// Messages that were loaded with their bytes.
+    pub(crate) loads: Mutex<u32>,
+    /// How often the bytes of a message were loaded by themselves.
+    pub(crate) bodies_read: Mutex<u32>,
+    /// News of a message name its recipients.
+    pub(crate) tells: Mutex<bool>,
+    /// Reports find the node stopping.
+    pub(crate) stops: Mutex<bool>,
+    /// Reports are refused as too large.
+    pub(crate) too_large: Mutex<bool>,
+    /// Marks for attempts with an unknown result are on their way.
+    pub(crate) marking: Mutex<bool>,
+    /// Messages whose body cannot be read.
+    pub(crate) faults: Mutex<BTreeMap<Locator, BodyFault>>,
+    /// Reports wait while this is true.
+    pub(crate) holds: watch::Sender<bool>,
+    pub(crate) switches: watch::Sender<Switches>,
+}
+
+impl FakeQueue {
+    pub(crate) fn new() -> Arc<Self> {
+        Arc::new(Self {
+            state: Mutex::default(),
+            bell: Bell::new(),
+            woken: Bell::new(),
+            may_send: Mutex::new(true),
+            refusals: Mutex::new(0),
+            panics: Mutex::new(false),
+            reads: Mutex::new(0),
+            loads: Mutex::new(0),
+            bodies_read: Mutex::new(0),
+            tells: Mutex::new(false),
+            stops: Mutex::new(false),
+            too_large: Mutex::new(false),
+            marking: Mutex::new(false),
+            faults: Mutex::default(),
+            holds: watch::Sender::default(),
+            switches: watch::Sender::default(),
+        })
+    }
+
+    /// Queues a message that came `age_s` seconds ago.
+    pub(crate) fn submit(&self, message: Message<'_>) -> Locator {
+        let mut state = self.state.lock();
+        let now = Timestamp::now();
+        state.next += 1;
+        let locator = Locator { group: GROUP, index: state.next, slot: 0 };
+        let stored = message.stored(locator, now);
+        let due = stored.envelope.received_at;
+        let tells = *self.tells.lock();
+        for (number, recipient) in (0..).zip(&stored.envelope.recipients) {
+            let queue = recipient.queue.clone();
+            let rows = vec![Due { at: due, locator, recipient: number }];
+            let arrivals = tells.then_some(Arrivals { term: TERM, rows });
+            state.wakes.push(Wake { group: GROUP, queue, due, is_new: true, arrivals });
+        }
+        let body = Bytes::copy_from_slice(message.body.as_bytes());
+        state.messages.insert(locator, (stored, body));
+        drop(state);
+        self.woken.notify_one();
+        locator
+    }
+
+    /// Lets a message wait until `due`, as a refusal for now does.
+    pub(crate) fn put_off(&self, locator: Locator, due: Timestamp) {
+        let mut state = self.state.lock();
+        let (stored, _) = state.messages.get_mut(&locator).unwrap();
+        stored.waiting.iter_mut().for_each(|waiting| waiting.due = due);
+    }
+
+    /// Changes the open recipients of a message.
+    pub(crate) fn change(&self, locator: Locator, change: impl FnMut(&mut Waiting)) {
+        let mut state = self.state.lock();
+        state.messages.get_mut(&locator).unwrap().0.waiting.iter_mut().for_each(change);
+    }
+
+    /// Waits until the state is as wanted, and gives what `look` makes of it.
+    pub(crate) async fn until<T>(&self, look: impl Fn(&State) -> Option<T>) -> T {
+        let waiting = async {
+            loop {
+                let changed = self.bell.notified();
+                if let Some(found) = look(&self.state.lock()) {
+                    return found;
+                }
+                changed.await;
+            }
+        };
+        let waiting = tokio::time::timeout(std::time::Duration::from_secs(20), waiting);
+        match waiting.await {
+            Ok(found) => found,
+            Err(_) => {
+                let state = self.state.lock();
+                panic!("{:#?}\n{:#?}", state.outcomes(), state.records)
+            }
+        }
+    }
+
+    /// Waits until nothing is left.
+    pub(crate) async fn until_empty(&self) {
+        self.until(|state| state.messages.is_empty().then_some(())).await;
+    }
+
+    pub(crate) fn look<T>(&self, look: impl FnOnce(&State) -> T) -> T {
+        look(&self.state.lock())
+    }
+
+    fn rows(&self, queue: &QueueName) -> Vec<Due> {
+        let state = self.state.lock();
+        let mut rows = Vec::new();
+        for (locator, (stored, _)) in &state.messages {
+            for waiting in stored.waiting.iter().filter(|waiting| !waiting.held) {
+                let recipient = &stored.envelope.recipients[usize::from(waiting.recipient)];
+                if recipient.queue == *queue {
+                    let (at, recipient) = (waiting.due, waiting.recipient);
+                    rows.push(Due { at, locator: *locator, recipient });
+                }
+            }
+        }
+        rows.sort();
+        rows
+    }
+
+    fn apply(&self, report: Report) {
+        let mut state = self.state.lock();
+        let mut wakes = Vec::new();
+        if let Some((stored, _)) = state.messages.get_mut(&report.locator) {
+            for result in &report.results {
+                let of_result = |w: &Waiting| w.recipient == result.recipient;
+                if result.outcome.class == Class::Deferred {
+                    for waiting in stored.waiting.iter_mut().filter(|w| of_result(w)) {
+                        waiting.due = result.next_due;
+                        waiting.attempts += u32::from(result.counts_as_attempt);
+                        waiting.last = Some(result.outcome.clone());
+                    }
+                    if let Some(queue) = &result.moved_to {
+                        let moved = &mut stored.envelope.recipients[usize::from(result.recipient)];
+                        moved.queue = queue.clone();
+                        let (queue, due) = (queue.clone(), result.next_due);
+                        let arrivals = None;
+                        wakes.push(Wake { group: GROUP, queue, due, is_new: true, arrivals });
+                    }
+                } else {
+                    stored.waiting.retain(|w| !of_result(w));
+                }
+            }
+            if stored.waiting.is_empty() {
+                state.messages.remove(&report.locator);
+            }
+        }
+        state.reports.push(report);
+        state.wakes.extend(wakes);
+        drop(state);
+        self.bell.notify_waiters();
+        self.woken.notify_one();
+    }
+}
+
+impl Doubts for FakeQueue {
+    fn begin(&self, dot: FinalDot) -> Ticket {
+        let mut state = self.state.lock();
+        state.dots.push((dot, None));
+        let in_doubt = state.dots.iter().filter(|(_, known)| known.is_none()).count();
+        state.most_in_doubt = state.most_in_doubt.max(in_doubt);
+        self.bell.notify_waiters();
+        Ticket(state.dots.len() as u64)
+    }
+
+    fn end(&self, ticket: Ticket, known: bool) {
+        let number = usize::try_from(ticket.0).unwrap() - 1;
+        let before = self.state.lock().dots[number].1.replace(known);
+        assert_eq!(before, None, "a doubt ends twice");
+        self.bell.notify_waiters();
+    }
+
+    fn awaits_mark(&self, _: Locator, _: u64) -> bool {
+        *self.marking.lock()
+    }
+}
+
+impl Work for FakeQueue {
+    fn led(&self) -> Vec<(GroupId, u64)> {
+        vec![(GROUP, TERM)]
+    }
+
+    fn wakes(&self) -> BoxFuture<'_, Vec<Wake>> {
+        async {
+            loop {
+                let wakes = std::mem::take(&mut self.state.lock().wakes);
+                if !wakes.is_empty() {
+                    return wakes;
+                }
+                self.woken.notified().await;
+            }
+        }
+        .boxed()
+    }
+
+    fn due(
+        &self,
+        _: GroupId,
+        queue: QueueName,
+        from: Timestamp,
+        now: Timestamp,
+        limit: usize,
+    ) -> BoxFuture<'_, Vec<Due>> {
+        assert!(!std::mem::take(&mut *self.panics.lock()), "as a test wishes");
+        *self.reads.lock() += 1;
+        let rows = self.rows(&queue).into_iter().filter(|row| row.at >= from && row.at <= now);
+        std::future::ready(rows.take(limit).collect()).boxed()
+    }
+
+    fn due_page(
+        &self,
+        group: GroupId,
+        queue: QueueName,
+        from: Start,
+        now: Timestamp,
+        limit: usize,
+    ) -> BoxFuture<'_, (Vec<Due>, Option<Timestamp>)> {
+        let later = self.rows(&queue).into_iter().map(|row| row.at).find(|at| *at > now);
+        let due = self.due(group, queue, from.at, now, usize::MAX);
+        due.map(move |mut rows| {
+            rows.retain(|row| Start::from(row) >= from);
+            rows.truncate(limit);
+            let later = later.filter(|_| rows.len() < limit);
+            (rows, later)
+        })
+        .boxed()
+    }
+
+    fn first_received(&self, _: GroupId) -> BoxFuture<'_, Option<Timestamp>> {
+        let state = self.state.lock();
+        let times = state.messages.values().map(|(stored, _)| stored.envelope.received_at);
+        std::future::ready(times.min()).boxed()
+    }
+
+    fn load(&self, locator: Locator) -> BoxFuture<'_, Option<Stored>> {
+        let stored = self.state.lock().messages.get(&locator).map(|(stored, _)| stored.clone());
+        std::future::ready(stored).boxed()
+    }
+
+    fn body(&self, locator: Locator) -> BoxFuture<'_, Option<Bytes>> {
+        *self.bodies_read.lock() += 1;
+        let body = self.state.lock().messages.get(&locator).map(|(_, body)| body.clone());
+        std::future::ready(body.filter(|_| self.body_fault(locator).is_none())).boxed()
+    }
+
+    fn body_fault(&self, locator: Locator) -> Option<BodyFault> {
+        self.faults.lock().get(&locator).copied()
+    }
+
+    fn whole(&self, locator: Locator, max_bytes: u64) -> BoxFuture<'_, Option<Whole>> {
+        *self.loads.lock() += 1;
+        let whole = self.state.lock().messages.get(&locator).cloned();
+        let is_sound = self.body_fault(locator).is_none();
+        let whole = whole.map(|(stored, body)| Whole {
+            body: (is_sound && stored.envelope.size_bytes <= max_bytes).then_some(body),
+            stored,
+        });
+        std::future::ready(whole).boxed()
+    }
+
+    fn may_send(&self, _: GroupId, term: u64) -> bool {
+        term == TERM && *self.may_send.lock()
+    }
+
+    fn report<'a>(
+        &'a self,
+        term: u64,
+        report: &'a Report,
+    ) -> BoxFuture<'a, Result<(), ReportError>> {
+        assert_eq!(term, TERM);
+        if *self.stops.lock() {
+            return std::future::ready(Err(ReportError::Stopping)).boxed();
+        }
+        if *self.too_large.lock() {
+            return std::future::ready(Err(ReportError::TooLarge)).boxed();
+        }
+        let mut refusals = self.refusals.lock();
+        if *refusals > 0 {
+            *refusals -= 1;
+            return std::future::ready(Err(ReportError::LostLeadership)).boxed();
+        }
+        drop(refusals);
+        let mut holds = self.holds.subscribe();
+        async move {
+            // Fails only without a sender, and that is this queue.
+            drop(holds.wait_for(|holds| !holds).await);
+            self.apply(report.clone());
+            Ok(())
+        }
+        .boxed()
+    }
+
+    fn hold<'a>(&'a self, _: u64, report: &'a Report) -> BoxFuture<'a, Result<(), ReportError>> {
+        let is_named = |w: &Waiting| report.results.iter().any(|r| r.recipient == w.recipient);
+        self.change(report.locator, |waiting| waiting.held |= is_named(waiting));
+        self.apply(report.clone());
+        std::future::ready(Ok(())).boxed()
+    }
+
+    fn record(&self, _: GroupId, records: Vec<Record>) -> BoxFuture<'_, Result<(), ReportError>> {
+        self.state.lock().records.extend(records);
+        self.bell.notify_waiters();
+        std::future::ready(Ok(())).boxed()
+    }
+
+    fn switches(&self) -> watch::Receiver<Switches> {
+        self.switches.subscribe()
+    }
+}
+
+/// A message for a test.
+#[derive(Clone, Copy)]
+pub(crate) struct Message<'a> {
+    pub(crate) from: &'a str,
+    pub(crate) to: &'a [&'a str],
+    pub(crate) body: &'a str,
+    pub(crate) notify: Notify,
+    pub(crate) age_s: u64,
+    pub(crate) job: Option<&'a str>,
+    pub(crate) vmta: &'a str,
+    pub(crate) pool: Option<&'a str>,
+    pub(crate) require_tls: RequireTls,
+    /// Its schedule; none for one that may always be sent.
+    pub(crate) spans: &'a [Span],
+    /// Of its queue, where that is not the recipient's.
+    pub(crate) queue_domain: Option<&'a str>,
+}
+
+impl Default for Message<'_> {
+    fn default() -> Self {
+        Self {
+            from: "sender@client.example",
+            to: &["user@x.example"],
+            body: "Subject: test\r\n\r\nhello\r\n",
+            notify: Notify::Unspecified,
+            age_s: 0,
+            job: None,
+            vmta: convoy_base::id::DEFAULT_VMTA,
+            pool: None,
+            require_tls: RequireTls::Unasked,
+            spans: &[],
+            queue_domain: None,
+        }
+    }
+}
+
+impl Message<'_> {
+    pub(crate) fn stored(&self, locator: Locator, now: Timestamp) -> Stored {
+        let received_at = Timestamp(now.0 - self.age_s * 1000);
+        let recipient = |to: &&str| {
+            let address = Address::parse(to).unwrap();
+            let domain = self.queue_domain.map_or_else(|| address.domain_key(), str::to_owned);
+            let queue = QueueName { domain, vmta: self.vmta.to_owned() };
+            Recipient { address, notify: self.notify, orcpt: None, queue }
+        };
+        let recipients: Vec<_> = self.to.iter().map(recipient).collect();
+        let waiting = |recipient| Waiting {
+            recipient,
+            due: received_at,
+            attempts: 0,
+            first_attempt_at: None,
+            last: None,
+            held: false,
+            unknown: None,
+        };
+        let count = u16::try_from(recipients.len()).unwrap();
+        let id = MessageId::new(received_at, u128::from(locator.index));
+        let sender = ReversePath::parse(self.from).unwrap();
+        let envelope = Envelope {
+            size_bytes: self.body.len() as u64,
+            job: self.job.map(str::to_owned),
+            vmta_pool: self.pool.map(str::to_owned),
+            require_tls: self.require_tls,
+            schedule: Schedule::new(self.spans.to_vec()).map(Box::new),
+            ..Envelope::new(id, received_at, sender, recipients)
+        };
+        Stored { locator, envelope, waiting: (0..count).map(waiting).collect() }
+    }
+}

@@ -1,0 +1,100 @@
+//! A resolver that knows what it was told, and how far that can be believed; and policies and
+//! reports of encryption.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use convoy_dns::dnssec::{Security, Signed, SignedHost, Unanswered, Validate};
+use convoy_dns::tlsa::Tlsa;
+use convoy_dns::{DnsError, Mx, Resolve};
+use convoy_tls::mta_sts::{StsAnswer, StsPolicies};
+use convoy_tls::tlsrpt_event::{TlsEvent, TlsReports};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+
+/// Other names do not exist.
+#[derive(Default)]
+pub(crate) struct Table {
+    pub(crate) mx: HashMap<String, Result<Vec<Mx>, DnsError>>,
+    /// Domains whose exchangers were asked for, each time.
+    pub(crate) asked: Mutex<Vec<String>>,
+    pub(crate) hosts: HashMap<String, Vec<IpAddr>>,
+    /// Is everything signed?
+    pub(crate) signed: bool,
+    /// By owner; others have none.
+    pub(crate) tlsa: HashMap<String, Result<Vec<Tlsa>, Unanswered>>,
+}
+
+impl Table {
+    fn security(&self) -> Security {
+        if self.signed { Security::Secure } else { Security::Insecure }
+    }
+}
+
+impl Resolve for Table {
+    fn mx(&self, domain: String) -> BoxFuture<'_, Result<Vec<Mx>, DnsError>> {
+        let found = self.mx.get(&domain).cloned().unwrap_or(Err(DnsError::NoSuchDomain));
+        self.asked.lock().push(domain);
+        std::future::ready(found).boxed()
+    }
+
+    fn addresses(&self, host: String) -> BoxFuture<'_, Result<Vec<IpAddr>, DnsError>> {
+        let found = self.hosts.get(&host).cloned().ok_or(DnsError::NoSuchDomain);
+        std::future::ready(found).boxed()
+    }
+
+    fn names(&self, _: IpAddr) -> BoxFuture<'_, Result<Vec<String>, DnsError>> {
+        std::future::ready(Err(DnsError::NoSuchDomain)).boxed()
+    }
+
+    fn clear_cache(&self) {}
+}
+
+impl Validate for Table {
+    fn signed_mx(&self, domain: String) -> BoxFuture<'_, Result<Signed<Mx>, Unanswered>> {
+        let records = match self.mx.get(&domain) {
+            Some(Ok(found)) => found.clone(),
+            Some(Err(_)) | None => Vec::new(),
+        };
+        std::future::ready(Ok(Signed { records, security: self.security() })).boxed()
+    }
+
+    fn signed_host(
+        &self,
+        host: String,
+        ipv6: bool,
+    ) -> BoxFuture<'_, Result<SignedHost, Unanswered>> {
+        let mut records = self.hosts.get(&host).cloned().unwrap_or_default();
+        records.retain(|address| address.is_ipv6() == ipv6);
+        let addresses = Signed { records, security: self.security() };
+        std::future::ready(Ok(SignedHost { addresses, canonical: None })).boxed()
+    }
+
+    fn signed_tlsa(&self, owner: String) -> BoxFuture<'_, Result<Signed<Tlsa>, Unanswered>> {
+        let found = self.tlsa.get(&owner).cloned().unwrap_or_else(|| Ok(Vec::new()));
+        let signed = found.map(|records| Signed { records, security: self.security() });
+        std::future::ready(signed).boxed()
+    }
+}
+
+/// Policies by domain.
+#[derive(Default)]
+pub(crate) struct Policies(pub(crate) HashMap<String, StsAnswer>);
+
+impl StsPolicies for Policies {
+    fn policy_for<'a>(&'a self, domain: &'a str) -> BoxFuture<'a, StsAnswer> {
+        let answer = self.0.get(domain).cloned().unwrap_or(StsAnswer::None);
+        std::future::ready(answer).boxed()
+    }
+}
+
+/// What was counted.
+#[derive(Default)]
+pub(crate) struct Noted(pub(crate) Mutex<Vec<TlsEvent>>);
+
+impl TlsReports for Noted {
+    fn note(&self, event: TlsEvent) {
+        self.0.lock().push(event);
+    }
+}

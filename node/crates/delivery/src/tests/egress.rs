@@ -1,0 +1,386 @@
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::NodeId;
+use convoy_dns::mx_cache::Exchangers;
+use convoy_message::{Class, Record, RecordType};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+
+use crate::route::egress::{Cut, Egress, NoTunnel, Places, Route, Tunnel};
+use crate::testing::{self, Behaviour, FakeQueue, Message, Noted, Policies, Sink, Table};
+use crate::*;
+
+/// Other nodes, which are all this process: loopback has every address.
+#[derive(Default)]
+struct Cluster {
+    places: Mutex<HashMap<u8, Places>>,
+    changes: watch::Sender<u64>,
+    /// Nodes that do not answer.
+    dead: Mutex<Vec<NodeId>>,
+    /// One for all tunnels of a node: it dies when this becomes true.
+    deaths: Mutex<HashMap<NodeId, watch::Sender<bool>>>,
+    /// The same when it is about to stop.
+    leaving: watch::Sender<bool>,
+    opened: Mutex<Vec<(NodeId, std::net::IpAddr)>>,
+}
+
+impl Cluster {
+    /// `127.0.0.LAST` is on these nodes; n1 is this one.
+    fn put(&self, last: u8, nodes: &[u64]) {
+        let here = nodes.contains(&1);
+        let others = nodes.iter().filter(|node| **node != 1).map(|node| NodeId(*node)).collect();
+        self.places.lock().insert(last, Places { here, nodes: others, had: Some(NodeId(3)) });
+        self.changes.send_modify(|count| *count += 1);
+    }
+
+    fn kill(&self, node: u64) {
+        self.dead.lock().push(NodeId(node));
+        if let Some(death) = self.deaths.lock().get(&NodeId(node)) {
+            death.send_replace(true);
+        }
+    }
+}
+
+impl Egress for Cluster {
+    fn places(&self, source: std::net::IpAddr) -> Places {
+        let std::net::IpAddr::V4(source) = source else { return Places::default() };
+        self.places.lock().get(&source.octets()[3]).cloned().unwrap_or_default()
+    }
+
+    fn connect(
+        &self,
+        node: NodeId,
+        route: Route,
+    ) -> futures_util::future::BoxFuture<'static, Result<Tunnel, NoTunnel>> {
+        let is_dead = self.dead.lock().contains(&node);
+        let mut death = self.deaths.lock().entry(node).or_default().subscribe();
+        self.opened.lock().push((node, route.source));
+        let leaving = self.leaving.subscribe();
+        Box::pin(async move {
+            if is_dead {
+                return Err(NoTunnel::Node("it does not answer".to_owned()));
+            }
+            let Route { source, destination, timeout } = route;
+            let stream = route::connection::connect(destination, Some(source), timeout)
+                .await
+                .map_err(|error| NoTunnel::Server(error.to_string()))?;
+            let local = stream.local_addr().unwrap();
+            let died = Box::pin(async move { drop(death.wait_for(|dead| *dead).await) });
+            Ok(Tunnel { local, stream: Box::new(Mortal { stream, died }), leaving })
+        })
+    }
+
+    fn missing(&self, _: std::net::IpAddr) -> bool {
+        true
+    }
+
+    fn changes(&self) -> watch::Receiver<u64> {
+        self.changes.subscribe()
+    }
+}
+
+/// A tunnel that is cut when its node dies.
+struct Mortal {
+    stream: TcpStream,
+    died: Pin<Box<dyn Future<Output = ()> + Send>>,
+}
+
+impl AsyncRead for Mortal {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<std::io::Result<()>> {
+        if self.died.as_mut().poll(cx).is_ready() {
+            self.died = Box::pin(std::future::ready(()));
+            return Poll::Ready(Err(Cut("the way by n3 broke".to_owned()).into()));
+        }
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for Mortal {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<std::io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+struct Site {
+    queue: Arc<FakeQueue>,
+    delivery: Delivery,
+    cluster: Arc<Cluster>,
+}
+
+impl Site {
+    fn start(sink: &Sink, rest: &str) -> Self {
+        let (ip, port) = (sink.address.ip(), sink.address.port());
+        let text = format!(
+            "host-name mta.example\n<acct-file acct.csv>\n records d, b, t, tq\n</acct-file>\n\
+             <virtual-mta v>\n smtp-source-host 127.0.0.2 two.example\n\
+             smtp-source-host 127.0.0.3 three.example\n</virtual-mta>\n\
+             <domain x.example>\n smtp-hosts [{ip}]:{port}\n{rest}\n</domain>\n"
+        );
+        let config = Config::from_text(&text).unwrap_or_else(|errors| panic!("{errors:#?}"));
+        let (queue, cluster) = (FakeQueue::new(), Arc::new(Cluster::default()));
+        let doors = Doors {
+            work: queue.clone(),
+            doubts: queue.clone(),
+            resolver: Arc::new(Table::default()),
+            exchangers: Exchangers::new(Arc::new(Table::default())).0,
+            validator: Arc::new(Table::default()),
+            policies: Arc::new(Policies::default()),
+            reports: Arc::new(Noted::default()),
+            shared: Arc::new(limits::Alone::default()),
+            egress: cluster.clone(),
+        };
+        let config = Arc::new(ArcSwap::from_pointee(config));
+        let delivery = Delivery::start(config, doors, vec![actix_rt::Arbiter::current()]);
+        Self { queue, delivery, cluster }
+    }
+
+    async fn send(&self) {
+        self.queue.submit(message());
+        self.queue.until_empty().await;
+    }
+}
+
+fn message() -> Message<'static> {
+    Message { vmta: "v", ..Message::default() }
+}
+
+fn queue() -> QueueName {
+    "x.example/v".parse().unwrap()
+}
+
+#[actix_rt::test]
+async fn addresses_of_this_node_and_of_another_take_turns_and_the_row_tells_which() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = Site::start(&sink, "max-msg-per-connection 1\n max-smtp-out 1");
+    site.cluster.put(2, &[1]);
+    site.cluster.put(3, &[3]);
+    let mut trace = site.delivery.trace(queue()).unwrap();
+    for _ in 0..4 {
+        site.send().await;
+    }
+    let rows = site.queue.look(testing::State::rows);
+    let mut sources: Vec<_> = rows.iter().map(|row| row.dlv_source_ip.as_str()).collect();
+    sources.sort_unstable();
+    assert_eq!(sources, ["127.0.0.2", "127.0.0.2", "127.0.0.3", "127.0.0.3"]);
+    assert!(rows.iter().all(|row| row.dlv_destination_ip == "127.0.0.1"));
+    let helos: Vec<_> = sink.messages().into_iter().map(|message| message.helo).collect();
+    assert_eq!(helos.iter().filter(|helo| *helo == "three.example").count(), 2);
+    let mut lines = Vec::new();
+    while let Ok((_, line)) = trace.try_recv() {
+        lines.push(line);
+    }
+    let wanted = "connecting from three.example (127.0.0.3 on n3) to 127.0.0.1 (127.0.0.1)";
+    assert!(lines.iter().any(|line| line == wanted), "{lines:#?}");
+}
+
+#[actix_rt::test]
+async fn a_message_waits_for_its_address_with_a_reason_and_goes_out_when_it_is_there() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = Site::start(&sink, "");
+    site.cluster.put(2, &[]);
+    site.cluster.put(3, &[]);
+    site.queue.submit(message());
+    let row = site.queue.until(|state| state.records.first().cloned()).await;
+    let reason = "source address 127.0.0.2 exists on no node that is up; n3 had it; \
+        source address 127.0.0.3 exists on no node that is up; n3 had it";
+    assert_eq!(row.dsn_diag, format!("x-pmta;{reason}"));
+    let told = site.queue.until(|state| state.rows().first().cloned()).await;
+    assert_eq!((told.kind, told.dsn_diag), (RecordType::Transient, row.dsn_diag.clone()));
+    assert_eq!(row.dsn_status, "4.4.0 (unknown network or routing status)");
+    assert_eq!(sink.connections(), 0);
+    let activity = site.delivery.activity().remove(&queue()).unwrap();
+    assert_eq!(activity.last_error.unwrap().1, reason);
+    assert!(activity.retry_at.unwrap() > Timestamp::now() + Duration::from_secs(60));
+    // Tried again in vain, it is not told again.
+    site.delivery.wake(queue());
+    site.queue.until(|state| (state.records.len() == 2).then_some(())).await;
+    site.cluster.put(3, &[4]);
+    site.queue.until_empty().await;
+    let rows = site.queue.look(testing::State::rows);
+    assert_eq!((rows.len(), rows[1].dlv_source_ip.as_str()), (2, "127.0.0.3"));
+}
+
+#[actix_rt::test]
+async fn what_came_by_a_pool_goes_on_by_members_that_can_send_and_nothing_else_does() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let pool = "</domain>\n<virtual-mta w>\n smtp-source-host 127.0.0.4 four.example\n\
+        </virtual-mta>\n<virtual-mta u>\n smtp-source-host 127.0.0.5 five.example\n\
+        </virtual-mta>\n<virtual-mta gone>\n smtp-source-host 127.0.0.6 six.example\n\
+        </virtual-mta>\n<virtual-mta-pool p>\n virtual-mta v\n virtual-mta w\n\
+        virtual-mta gone\n virtual-mta u\n</virtual-mta-pool>\n<domain y.example>";
+    let site = Site::start(&sink, pool);
+    site.cluster.put(4, &[3]);
+    site.cluster.put(5, &[1]);
+    for _ in 0..4 {
+        site.queue.submit(Message { pool: Some("p"), ..message() });
+    }
+    site.queue.submit(message());
+    site.queue.until(|state| (state.messages.len() == 1).then_some(())).await;
+    let mut helos: Vec<_> = sink.messages().into_iter().map(|message| message.helo).collect();
+    helos.sort();
+    assert_eq!(helos, ["five.example", "five.example", "four.example", "four.example"]);
+    let rows = site.queue.until(|state| (state.rows().len() == 9).then(|| state.rows())).await;
+    let told: Vec<_> = rows.iter().filter(|row| row.kind == RecordType::Transient).collect();
+    assert!(told.iter().all(|row| row.vmta == "v"), "{told:#?}");
+    let moved = |row: &&&Record| row.dsn_diag.ends_with("; w of its pool takes over");
+    assert_eq!(told.iter().filter(moved).count(), 2);
+    let sent = rows.iter().filter(|row| row.kind == RecordType::Delivery);
+    assert!(sent.clone().all(|row| row.vmta == "w" || row.vmta == "u"), "{rows:#?}");
+    // The last one came by no pool.
+    site.cluster.put(2, &[1]);
+    site.queue.until_empty().await;
+    assert_eq!(sink.messages()[4].helo, "two.example");
+}
+
+#[actix_rt::test]
+async fn what_comes_to_a_queue_that_waits_is_told_or_goes_on_too() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let pool = "</domain>\n<virtual-mta w>\n smtp-source-host 127.0.0.4 four.example\n\
+        </virtual-mta>\n<virtual-mta-pool p>\n virtual-mta v\n virtual-mta w\n\
+        </virtual-mta-pool>\n<domain y.example>";
+    let site = Site::start(&sink, pool);
+    site.cluster.put(4, &[1]);
+    site.queue.submit(message());
+    site.queue.until(|state| (state.rows().len() == 1).then_some(())).await;
+    site.queue.submit(Message { pool: Some("p"), ..message() });
+    site.queue.submit(message());
+    site.queue.until(|state| (state.rows().len() == 4).then_some(())).await;
+    let kinds =
+        site.queue.look(|state| state.rows().iter().map(|row| row.kind).collect::<Vec<_>>());
+    assert_eq!(kinds.iter().filter(|kind| **kind == RecordType::Transient).count(), 3);
+    assert_eq!(sink.messages()[0].helo, "four.example");
+    assert_eq!(site.queue.look(|state| state.records.len()), 1, "nothing was tried for them");
+}
+
+#[actix_rt::test]
+async fn a_message_between_final_dot_and_report_is_in_doubt_whoever_has_the_address() {
+    let gate = Arc::new(tokio::sync::Semaphore::new(0));
+    let behaviour = Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() };
+    let sink = Sink::start(behaviour).await;
+    let site = Site::start(&sink, "");
+    site.cluster.put(3, &[3]);
+    site.queue.submit(message());
+    sink.arrived.notified().await;
+    let known = || site.queue.look(|state| state.dots.iter().map(|dot| dot.1).collect::<Vec<_>>());
+    assert_eq!(known(), [None], "only the leader's session can tell");
+    assert_eq!(*site.cluster.opened.lock(), [(NodeId(3), [127, 0, 0, 3].into())]);
+    gate.add_permits(1);
+    site.queue.until_empty().await;
+    site.queue.until(|state| (state.dots[0].1 == Some(true)).then_some(())).await;
+}
+
+#[actix_rt::test]
+async fn another_address_takes_over_when_the_owner_does_not_answer() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = Site::start(&sink, "max-msg-per-connection 1\n max-smtp-out 1");
+    site.cluster.put(2, &[1]);
+    site.cluster.put(3, &[3]);
+    site.cluster.kill(3);
+    for _ in 0..3 {
+        site.send().await;
+    }
+    let rows = site.queue.look(testing::State::rows);
+    assert_eq!(rows.len(), 3, "no message was deferred");
+    assert!(rows.iter().all(|row| row.dlv_source_ip == "127.0.0.2"));
+    assert!(!site.cluster.opened.lock().is_empty(), "the owner was asked");
+}
+
+#[actix_rt::test]
+async fn a_message_whose_tunnel_breaks_before_the_end_is_sent_by_another_address_at_once() {
+    // The body is more than a server takes that does not read it.
+    let gate = Arc::new(tokio::sync::Semaphore::new(0));
+    let stall = Some(Arc::clone(&gate));
+    let sink = Sink::start(Behaviour { data_gate: stall, ..Behaviour::default() }).await;
+    let site = Site::start(&sink, "bounce-upon-transfer-failure yes");
+    site.cluster.put(3, &[3]);
+    let body = format!("Subject: long\r\n\r\n{}", "0123456789abcdef\r\n".repeat(600_000));
+    site.queue.submit(Message { body: &body, ..message() });
+    sink.data_began.notified().await;
+    site.cluster.put(2, &[1]);
+    site.cluster.put(3, &[]);
+    site.cluster.kill(3);
+    gate.add_permits(2);
+    site.queue.until_empty().await;
+    let messages = sink.messages();
+    assert_eq!((messages.len(), messages[0].helo.as_str()), (1, "two.example"));
+    assert!(messages[0].data.len() > 10_000_000, "all of it");
+    assert_eq!(site.queue.look(|state| state.count(Class::Deferred)), 0, "not even an attempt");
+}
+
+#[actix_rt::test]
+async fn a_message_whose_tunnel_breaks_after_the_end_is_not_lost_and_does_not_bounce() {
+    let gate = Arc::new(tokio::sync::Semaphore::new(0));
+    let sink = Sink::start(Behaviour { gate: Some(gate), ..Behaviour::default() }).await;
+    let site = Site::start(&sink, "bounce-upon-transfer-failure yes");
+    site.cluster.put(3, &[3]);
+    site.queue.submit(message());
+    sink.arrived.notified().await;
+    site.cluster.kill(3);
+    let outcome = site.queue.until(|state| state.outcomes().into_iter().next()).await;
+    assert_eq!(outcome.class, Class::Deferred);
+    assert_eq!(outcome.reason, "the way by n3 broke while waiting for the answer to the message");
+    assert_eq!(site.queue.look(|state| state.messages.len()), 1);
+}
+
+#[actix_rt::test]
+async fn sessions_through_a_node_that_is_about_to_stop_end_after_their_message() {
+    let gate = Arc::new(tokio::sync::Semaphore::new(0));
+    let behaviour = Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() };
+    let sink = Sink::start(behaviour).await;
+    let site = Site::start(&sink, "max-smtp-out 1\n connection-idle-timeout 10m");
+    site.cluster.put(3, &[3]);
+    site.queue.submit(message());
+    sink.arrived.notified().await;
+    let connections = || site.delivery.counters().connections();
+    assert_eq!(connections(), 1);
+    site.cluster.leaving.send_replace(true);
+    gate.add_permits(1);
+    site.queue.until_empty().await;
+    assert_eq!(site.queue.look(|state| state.count(Class::Delivered)), 1);
+    // The second one is opened for the next message and left without another.
+    site.cluster.leaving.send_replace(false);
+    gate.add_permits(1);
+    site.send().await;
+    assert_eq!((sink.connections(), connections()), (2, 1), "a session of its own, kept open");
+    site.cluster.leaving.send_replace(true);
+    let closed = async {
+        while connections() > 0 {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(10), closed).await.expect("it leaves while idle");
+}
+
+#[actix_rt::test]
+async fn a_server_that_refuses_is_not_the_owners_fault() {
+    let sink =
+        Sink::start(Behaviour { greeting: "421 4.3.2 go away", ..Behaviour::default() }).await;
+    let site = Site::start(&sink, "");
+    site.cluster.put(2, &[3]);
+    site.cluster.put(3, &[3]);
+    site.queue.submit(message());
+    let row = site.queue.until(|state| state.records.first().cloned()).await;
+    assert_eq!(row.dsn_diag, "smtp;421 4.3.2 go away");
+    assert_eq!(site.cluster.opened.lock().len(), 1, "the other address would not help");
+}

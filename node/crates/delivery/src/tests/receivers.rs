@@ -1,0 +1,101 @@
+//! Receiving servers that do not keep to the rules, and what becomes of their mail.
+
+use convoy_base::id::QueueName;
+use convoy_message::Class;
+
+use super::{Site, to};
+use crate::testing::{Behaviour, Sink, Tls};
+
+/// Mail for all domains goes to `sinks`, in this order.
+fn site(sinks: &[&Sink], rest: &str) -> Site {
+    let hosts: Vec<String> =
+        sinks.iter().map(|sink| format!("[127.0.0.1]:{}", sink.address.port())).collect();
+    Site::start(&format!("<domain *>\n smtp-hosts {}\n{rest}\n</domain>\n", hosts.join("; ")))
+}
+
+#[actix_rt::test]
+async fn a_server_that_says_too_much_gets_all_of_its_mail() {
+    let final_answer = "250 2.0.0 stored\r\n250 2.0.0 stored";
+    let sink = Sink::start(Behaviour { final_answer, ..Behaviour::default() }).await;
+    for pipelining in ["ignore-pipelining yes", "ignore-pipelining no"] {
+        let before = sink.messages().len();
+        let site = site(&[&sink], &format!("max-smtp-out 1\n {pipelining}"));
+        for _ in 0..30 {
+            site.queue.submit(to(&["a@x.example"]));
+        }
+        site.queue.until_empty().await;
+        assert_eq!(sink.messages().len() - before, 30, "each once with {pipelining}");
+        site.queue.look(|state| assert_eq!(state.outcomes().len(), 30, "and by one attempt"));
+    }
+}
+
+#[actix_rt::test]
+async fn a_server_that_cannot_begin_anew_gets_the_next_message_over_another_connection() {
+    let (rcpt, rset) = (vec![("gone@", "550 5.1.1 no such user")], "502 5.5.1 not implemented");
+    let sink = Sink::start(Behaviour { rcpt, rset, ..Behaviour::default() }).await;
+    let site = site(&[&sink], "max-smtp-out 1");
+    for address in ["gone@x.example", "a@x.example"] {
+        site.queue.submit(to(&[address]));
+    }
+    site.queue.until_empty().await;
+    assert_eq!((sink.messages().len(), sink.connections()), (1, 2));
+    site.queue.look(|state| assert_eq!(state.count(Class::Deferred), 0));
+}
+
+#[actix_rt::test]
+async fn a_host_that_refuses_everybody_does_not_speak_for_the_others() {
+    let greeting = |greeting| Sink::start(Behaviour { greeting, ..Behaviour::default() });
+    let refuses = greeting("554 5.7.1 no mail here").await;
+    let takes = Sink::start(Behaviour::default()).await;
+    let busy = greeting("421 4.3.2 not now").await;
+    for sinks in [[&refuses, &takes], [&takes, &refuses]] {
+        let site = site(&sinks, "");
+        site.send(to(&["a@x.example"])).await;
+        site.queue.look(|state| assert_eq!(state.count(Class::Delivered), 1));
+    }
+    for sinks in [[&refuses, &busy], [&busy, &refuses]] {
+        let site = site(&sinks, "");
+        site.queue.submit(to(&["a@x.example"]));
+        site.queue_row().await;
+        site.queue.look(|state| assert_eq!((state.messages.len(), state.reports.len()), (1, 0)));
+    }
+    let site = site(&[&refuses, &refuses], "");
+    site.send(to(&["a@x.example"])).await;
+    site.queue.look(|state| assert_eq!(state.count(Class::Bounced), 1));
+}
+
+#[actix_rt::test]
+async fn mail_waits_for_a_server_that_wants_tls_while_tls_with_it_fails() {
+    let rcpt = vec![("", "530 5.7.0 Must issue a STARTTLS command first")];
+    let sink = Sink::start(Behaviour { rcpt, tls: Tls::Hangs, ..Behaviour::default() }).await;
+    let failing = site(&[&sink], "use-starttls yes");
+    failing.queue.submit(to(&["a@x.example"]));
+    let row = failing.queue_row().await;
+    assert!(row.dsn_diag.starts_with("smtp;530 5.7.0 Must issue"), "{row:?}");
+    failing.queue.look(|state| assert_eq!((state.messages.len(), state.reports.len()), (1, 0)));
+    // In clear it would get nothing in the next attempt either.
+    let queue: QueueName = "x.example".parse().unwrap();
+    while failing.delivery.activity().get(&queue).is_none_or(|a| a.retry_at.is_none()) {
+        tokio::task::yield_now().await;
+    }
+    failing.delivery.wake(queue);
+    failing.queue.until(|state| (state.records.len() > 1).then_some(())).await;
+    assert_eq!(sink.connections(), 4, "two with a handshake, each with one in clear behind it");
+    // Where TLS is switched off, waiting would not help.
+    let switched_off = site(&[&sink], "use-starttls no");
+    switched_off.send(to(&["a@x.example"])).await;
+    switched_off.queue.look(|state| assert_eq!(state.count(Class::Bounced), 1));
+}
+
+#[actix_rt::test]
+async fn a_host_that_has_had_enough_of_a_connection_is_available() {
+    let brief = Sink::start(Behaviour { closes_after: 2, ..Behaviour::default() }).await;
+    let other = Sink::start(Behaviour::default()).await;
+    let rest = "max-smtp-out 1\n smtp-421-means-mx-unavailable yes";
+    let site = site(&[&brief, &other], rest);
+    for _ in 0..6 {
+        site.queue.submit(to(&["a@x.example"]));
+    }
+    site.queue.until_empty().await;
+    assert_eq!((brief.messages().len(), other.connections()), (6, 0));
+}

@@ -1,0 +1,239 @@
+//! Domains that have the queue of a rollup together.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use convoy_base::clock::monotonic;
+use convoy_dns::mx_cache::Exchangers;
+use convoy_dns::{DnsError, Mx};
+use convoy_message::{Record, RecordType, RequireTls};
+use convoy_state::model::Switches;
+use convoy_tls::mta_sts::{self, StsAnswer};
+
+use crate::route::egress;
+use crate::testing::{Behaviour, FakeQueue, Message, Noted, Policies, Sink, State, Table};
+use crate::*;
+
+/// Two domains of one exchanger, two whose exchangers have one address, one that cannot be reached, two
+/// whose exchangers count as different, and one that has nothing to do with them.
+const EXCHANGERS: [(&str, &str); 8] = [
+    ("a.test", "mx.big.test"),
+    ("b.test", "mx.big.test"),
+    ("c.test", "c.mail.test"),
+    ("d.test", "d.mail.test"),
+    ("dead.test", "dead.mail.test"),
+    ("e.test", "e.apart.test"),
+    ("f.test", "f.apart.test"),
+    ("other.test", "mx.other.test"),
+];
+
+const LISTS: &str = "<mx-rollup-list>\n mx mx.big.test big.rollup\n \
+    mx *.mail.test mail.rollup rollup-by-ip\n mx *.apart.test apart.rollup\n</mx-rollup-list>\n\
+    <virtual-mta v>\n smtp-source-host 127.0.0.2 two.example\n \
+    smtp-source-host 127.0.0.3 three.example\n</virtual-mta>\n";
+
+struct Site {
+    queue: Arc<FakeQueue>,
+    delivery: Delivery,
+    config: Arc<ArcSwap<Config>>,
+    table: Arc<Table>,
+}
+
+/// All exchangers but the dead one are `sink`; `rest` is for all domains.
+fn configuration(sink: &Sink, rest: &str) -> Config {
+    let text = format!(
+        "host-name mta.example\n<acct-file acct.csv>\n records d, b, t, tq\n</acct-file>\n\
+         {LISTS}<domain *>\n default-smtp-port {}\n retry-after 1h\n{rest}\n</domain>\n",
+        sink.address.port()
+    );
+    Config::from_text(&text).unwrap_or_else(|errors| panic!("{errors:#?}"))
+}
+
+impl Site {
+    fn start(sink: &Sink, policies: Policies, rest: &str) -> Self {
+        let exchanger = |host: &str| Ok(vec![Mx { preference: 10, host: host.to_owned() }]);
+        let here = vec![IpAddr::from([127, 0, 0, 1])];
+        let lives = |(_, host): &&(&str, &str)| !host.starts_with("dead");
+        let silent = ("mail.rollup".to_owned(), Err(DnsError::Temporary("no answer".to_owned())));
+        let known = EXCHANGERS.iter().map(|(of, host)| ((*of).to_owned(), exchanger(host)));
+        let table = Arc::new(Table {
+            mx: known.chain([silent]).collect(),
+            hosts: EXCHANGERS
+                .iter()
+                .filter(lives)
+                .map(|(_, host)| ((*host).to_owned(), here.clone()))
+                .collect(),
+            ..Table::default()
+        });
+        let queue = FakeQueue::new();
+        let doors = Doors {
+            work: queue.clone(),
+            doubts: queue.clone(),
+            resolver: table.clone(),
+            exchangers: Exchangers::new(table.clone()).0,
+            validator: table.clone(),
+            policies: Arc::new(policies),
+            reports: Arc::new(Noted::default()),
+            shared: Arc::new(limits::Alone::default()),
+            egress: Arc::new(egress::Alone::default()),
+        };
+        let config = Arc::new(ArcSwap::from_pointee(configuration(sink, rest)));
+        let arbiters = vec![actix_rt::Arbiter::current()];
+        let delivery = Delivery::start(Arc::clone(&config), doors, arbiters);
+        Self { queue, delivery, config, table }
+    }
+
+    /// The first row about a recipient.
+    async fn row(&self, rcpt: &str) -> Record {
+        let of = |state: &State| state.rows().into_iter().find(|row| row.rcpt == rcpt);
+        self.queue.until(of).await
+    }
+}
+
+/// Recipients that have gone on in another queue.
+fn moved(state: &State) -> usize {
+    let results = state.reports.iter().flat_map(|report| &report.results);
+    results.filter(|result| result.moved_to.is_some()).count()
+}
+
+fn to<'a>(recipients: &'a [&'a str]) -> Message<'a> {
+    Message { to: recipients, ..Message::default() }
+}
+
+#[actix_rt::test]
+async fn mail_goes_by_the_queue_and_the_connections_of_the_rollup() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = Site::start(&sink, Policies::default(), "max-smtp-out 1");
+    for (recipients, queue) in [
+        (["u@a.test", "u@b.test"], "big.rollup/{default}"),
+        (["u@c.test", "u@d.test"], "mail.rollup/{default}"),
+    ] {
+        let before = sink.connections();
+        site.queue.submit(to(&recipients));
+        for rcpt in recipients {
+            let row = site.row(rcpt).await;
+            assert_eq!((row.kind, row.queue.as_str()), (RecordType::Delivery, queue), "{rcpt}");
+        }
+        assert_eq!(sink.connections(), before + 1, "{queue}");
+    }
+    site.queue.submit(to(&["u@other.test"]));
+    assert_eq!(site.row("u@other.test").await.queue, "other.test/{default}");
+    let queue: QueueName = "a.test".parse().unwrap();
+    let events = site.delivery.activity().remove(&queue).unwrap().events;
+    let events: Vec<String> = events.into_iter().map(|event| event.text).collect();
+    // Nothing was sent from there.
+    assert_eq!(events, ["1 messages go on in the queue of big.rollup"]);
+}
+
+#[actix_rt::test]
+async fn a_domain_that_cannot_be_reached_holds_up_no_other() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = Site::start(&sink, Policies::default(), "max-smtp-out 1");
+    site.queue.submit(to(&["u@dead.test", "u@c.test"]));
+    let row = site.row("u@dead.test").await;
+    assert_eq!((row.kind, row.queue.as_str()), (RecordType::Transient, "mail.rollup/{default}"));
+    assert_eq!(site.row("u@c.test").await.kind, RecordType::Delivery);
+    site.queue.submit(to(&["u@d.test"]));
+    assert_eq!(site.row("u@d.test").await.kind, RecordType::Delivery);
+}
+
+#[actix_rt::test]
+async fn a_host_that_refuses_one_domain_for_good_bounces_no_other_mail() {
+    let first_greetings = &["554 5.7.1 not for you"];
+    let sink = Sink::start(Behaviour { first_greetings, ..Behaviour::default() }).await;
+    let site = Site::start(&sink, Policies::default(), "max-smtp-out 1");
+    // All are in the queue of the rollup before it connects.
+    let paused_queues = vec!["mail.rollup/*".to_owned()];
+    site.queue.switches.send_replace(Switches { paused_queues, ..Switches::default() });
+    site.queue.submit(to(&["u@c.test", "u@d.test"]));
+    site.queue.until(|state| (moved(state) == 2).then_some(())).await;
+    site.queue.switches.send_replace(Switches::default());
+    assert_eq!(site.row("u@c.test").await.kind, RecordType::Bounce);
+    assert_eq!(site.row("u@d.test").await.kind, RecordType::Delivery);
+}
+
+#[actix_rt::test]
+async fn mail_that_waits_for_a_host_says_what_that_host_has_said() {
+    let rcpt = vec![("u@c.test", "550 5.7.1 you are blocked")];
+    let sink = Sink::start(Behaviour { rcpt, ..Behaviour::default() }).await;
+    let rest = "</domain>\n<smtp-pattern-list rules>\n reply /blocked/ skip-mx\n\
+                </smtp-pattern-list>\n<domain *>\n max-smtp-out 1\n smtp-pattern-list rules";
+    let site = Site::start(&sink, Policies::default(), rest);
+    site.queue.submit(to(&["u@c.test"]));
+    let row = site.row("u@c.test").await;
+    assert_eq!((row.kind, &row.dsn_status[..5]), (RecordType::Transient, "4.7.1"), "{row:?}");
+    assert!(row.dsn_diag.starts_with("smtp;550 5.7.1 you are blocked"), "{row:?}");
+}
+
+#[actix_rt::test]
+async fn a_session_older_than_the_configuration_sends_no_mail_back() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let alone = "max-smtp-out 1\n</domain>\n<domain b.test>\n disable-mx-rollup yes";
+    let site = Site::start(&sink, Policies::default(), alone);
+    site.queue.submit(to(&["u@a.test"]));
+    site.row("u@a.test").await;
+    // The queue of the rollup has not heard of it, and keeps its session.
+    site.config.store(Arc::new(configuration(&sink, "max-smtp-out 1")));
+    site.queue.submit(to(&["u@b.test"]));
+    let row = site.row("u@b.test").await;
+    assert_eq!((row.kind, row.queue.as_str()), (RecordType::Delivery, "big.rollup/{default}"));
+    assert_eq!(site.queue.look(moved), 2, "each has moved once");
+}
+
+#[actix_rt::test]
+async fn silent_name_servers_are_not_asked_for_each_message() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = Site::start(&sink, Policies::default(), "max-smtp-out 1");
+    // Who has an address at the name of a rollup is in its queue from the beginning.
+    let silent = ["1@mail.rollup", "2@mail.rollup", "3@mail.rollup"];
+    for rcpt in silent.into_iter().chain(["u@c.test"]) {
+        site.queue.submit(to(&[rcpt]));
+    }
+    for rcpt in silent {
+        let row = site.row(rcpt).await;
+        assert_eq!((row.kind, &row.dsn_status[..5]), (RecordType::Transient, "4.4.3"), "{row:?}");
+    }
+    assert_eq!(site.row("u@c.test").await.kind, RecordType::Delivery);
+    let asked = site.table.asked.lock();
+    assert_eq!(asked.iter().filter(|domain| *domain == "mail.rollup").count(), 1, "{asked:?}");
+}
+
+#[actix_rt::test]
+async fn a_rate_holds_for_a_source_address_that_a_session_changes_to() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let rest = "max-smtp-out 1\n source-ip-max-msg-rate 127.0.0.2/32 1/s";
+    let site = Site::start(&sink, Policies::default(), rest);
+    let start = monotonic();
+    // Each needs another connection than the one before it, and the addresses take turns.
+    for rcpt in ["1@e.test", "2@f.test", "3@e.test", "4@f.test"] {
+        site.queue.submit(Message { vmta: "v", ..to(&[rcpt]) });
+        site.row(rcpt).await;
+    }
+    let took = monotonic() - start;
+    let helo: Vec<String> = sink.messages().into_iter().map(|message| message.helo).collect();
+    assert_eq!(helo, ["three.example", "two.example", "three.example", "two.example"]);
+    assert!(took >= Duration::from_millis(950), "{took:?}");
+}
+
+#[actix_rt::test]
+async fn the_policy_of_a_domain_holds_for_its_mail_alone() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let mx = vec![mta_sts::Pattern::parse("mx.big.test").unwrap()];
+    let max_age = Duration::from_secs(86_400);
+    let policy = mta_sts::Policy { id: "1".to_owned(), mode: mta_sts::Mode::Enforce, max_age, mx };
+    let policy = StsAnswer::Policy(Arc::new(policy));
+    let policies = Policies(HashMap::from([("b.test".to_owned(), policy)]));
+    let site = Site::start(&sink, policies, "use-mta-sts yes\n max-smtp-out 1");
+    // The server offers no TLS: who insists on it does not get it, be the connection open or not.
+    site.queue.submit(to(&["first@b.test"]));
+    assert_eq!(site.row("first@b.test").await.kind, RecordType::Transient);
+    site.queue.submit(to(&["u@a.test", "second@b.test"]));
+    assert_eq!(site.row("u@a.test").await.kind, RecordType::Delivery);
+    let row = site.row("second@b.test").await;
+    assert_eq!((row.kind, row.dlv_tls_policy.as_str()), (RecordType::Transient, "sts"));
+    let insists_not = RequireTls::NotRequired;
+    site.queue.submit(Message { require_tls: insists_not, ..to(&["third@b.test"]) });
+    assert_eq!(site.row("third@b.test").await.kind, RecordType::Delivery);
+    let sent = sink.messages().into_iter().flat_map(|message| message.recipients);
+    assert_eq!(sent.collect::<Vec<_>>(), ["u@a.test", "third@b.test"]);
+}

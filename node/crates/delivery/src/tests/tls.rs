@@ -1,0 +1,513 @@
+//! Encryption of deliveries as DANE, MTA-STS and the sender want it, with doubles for everything
+//! but the connection.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use convoy_base::id::Locator;
+use convoy_dns::dnssec::Unanswered;
+use convoy_dns::mx_cache::Exchangers;
+use convoy_dns::tlsa::Tlsa;
+use convoy_dns::{DnsError, Mx};
+use convoy_message::{Class, Record, RecordType, RequireTls, Status};
+use convoy_tls::mta_sts::{self, StsAnswer};
+use convoy_tls::tlsrpt_event::{Outcome, PolicyUsed, ResultType};
+use tokio_rustls::TlsAcceptor;
+
+use crate::route::egress;
+use crate::testing::{
+    self, Behaviour, FakeQueue, GROUP, Message, Noted, Policies, Sink, Table, Tls, accepting,
+};
+use crate::*;
+
+const HOST: &str = "mx.x.example";
+const LOOPBACK: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+
+/// Certificates have names of their own: chains are looked for by name.
+static NEXT: AtomicU32 = AtomicU32::new(1);
+
+/// A server's certificate.
+struct Identity {
+    directory: tempfile::TempDir,
+    der: Vec<u8>,
+}
+
+impl Identity {
+    fn new() -> Self {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let mut parameters = rcgen::CertificateParams::new(vec![HOST.to_owned()]).unwrap();
+        let name = format!("server {}", NEXT.fetch_add(1, Ordering::Relaxed));
+        parameters.distinguished_name.push(rcgen::DnType::CommonName, name);
+        let certificate = parameters.self_signed(&key).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let pem = format!("{}{}", certificate.pem(), key.serialize_pem());
+        std::fs::write(directory.path().join("server.pem"), pem).unwrap();
+        std::fs::write(directory.path().join("ca.pem"), certificate.pem()).unwrap();
+        Self { directory, der: certificate.der().to_vec() }
+    }
+
+    fn acceptor(&self) -> TlsAcceptor {
+        accepting(self.directory.path().join("server.pem"), None)
+    }
+
+    async fn sink(&self, in_tls: &'static str) -> Sink {
+        let tls = Tls::Offered(self.acceptor());
+        Sink::start(Behaviour { tls, in_tls, ..Behaviour::default() }).await
+    }
+
+    /// The directive by which its certificate verifies.
+    fn trusted(&self) -> String {
+        format!("smtp-tls-ca-file {}", self.directory.path().join("ca.pem").display())
+    }
+
+    /// A record that names it, or another certificate.
+    fn record(&self, good: bool) -> Vec<Tlsa> {
+        let mut data = self.der.clone();
+        if !good {
+            data = Self::new().der;
+        }
+        vec![Tlsa { usage: 3, selector: 0, matching: 0, data }]
+    }
+}
+
+/// Names that lead to `sink`.
+fn table(sink: &Sink, tlsa: Result<Vec<Tlsa>, Unanswered>) -> Table {
+    let mx = Mx { preference: 10, host: HOST.to_owned() };
+    let owner = format!("_{}._tcp.{HOST}", sink.address.port());
+    Table {
+        mx: HashMap::from([("x.example".to_owned(), Ok(vec![mx]))]),
+        hosts: HashMap::from([(HOST.to_owned(), vec![LOOPBACK])]),
+        signed: true,
+        tlsa: HashMap::from([(owner, tlsa)]),
+        ..Table::default()
+    }
+}
+
+fn policy(mode: mta_sts::Mode, mx: &str) -> StsAnswer {
+    let mx = vec![mta_sts::Pattern::parse(mx).unwrap()];
+    let (id, max_age) = ("1".to_owned(), Duration::from_secs(86_400));
+    StsAnswer::Policy(Arc::new(mta_sts::Policy { id, mode, max_age, mx }))
+}
+
+struct Site {
+    queue: Arc<FakeQueue>,
+    noted: Arc<Noted>,
+    delivery: Delivery,
+}
+
+impl Site {
+    fn start(sink: &Sink, table: Table, sts: StsAnswer, rest: &str) -> Self {
+        let text = format!(
+            "host-name mta.example\n<acct-file acct.csv>\n records d, b, t, tq\n</acct-file>\n\
+             <domain x.example>\n default-smtp-port {}\n retry-after 1h\n{rest}\n</domain>\n",
+            sink.address.port()
+        );
+        let config = Config::from_text(&text).unwrap_or_else(|errors| panic!("{errors:#?}"));
+        let (queue, noted, table) = (FakeQueue::new(), Arc::new(Noted::default()), Arc::new(table));
+        let doors = Doors {
+            work: queue.clone(),
+            doubts: queue.clone(),
+            resolver: table.clone(),
+            exchangers: Exchangers::new(table.clone()).0,
+            validator: table,
+            policies: Arc::new(Policies(HashMap::from([("x.example".to_owned(), sts)]))),
+            reports: noted.clone(),
+            shared: Arc::new(limits::Alone::default()),
+            egress: Arc::new(egress::Alone::default()),
+        };
+        let config = Arc::new(ArcSwap::from_pointee(config));
+        let delivery = Delivery::start(config, doors, vec![actix_rt::Arbiter::current()]);
+        Self { queue, noted, delivery }
+    }
+
+    async fn delivered(&self, require_tls: RequireTls) -> Record {
+        self.queue.submit(Message { require_tls, ..Message::default() });
+        self.queue.until(|state| state.rows().last().cloned()).await
+    }
+
+    /// The row of a queue that waits.
+    async fn waits(&self) -> Record {
+        self.queue.submit(Message::default());
+        self.queue.until(|state| state.records.first().cloned()).await
+    }
+
+    fn told(&self) -> Vec<(PolicyUsed, Outcome)> {
+        let events = self.noted.0.lock();
+        events.iter().map(|event| (event.policy.clone(), event.outcome.clone())).collect()
+    }
+
+    fn failure(&self) -> ResultType {
+        match &self.told()[..] {
+            [(_, Outcome::Failure { result, .. })] => *result,
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+fn words(row: &Record) -> (&str, &str) {
+    (&row.dlv_tls_policy, &row.dlv_tls_verdict)
+}
+
+#[actix_rt::test]
+async fn a_matching_record_is_proof_enough() {
+    let identity = Identity::new();
+    let sink = identity.sink("").await;
+    let table = table(&sink, Ok(identity.record(true)));
+    let site = Site::start(&sink, table, StsAnswer::None, "use-dane yes");
+    let row = site.delivered(RequireTls::Unasked).await;
+    assert_eq!(words(&row), ("dane", "Verified"));
+    assert_eq!((row.dlv_tls_protocol.as_str(), row.dlv_tls_group.as_str()), ("TLSv1.3", "X25519"));
+    assert!(sink.messages()[0].encrypted);
+    let records = identity.record(true).iter().map(ToString::to_string).collect();
+    assert_eq!(site.told(), [(PolicyUsed::Tlsa { records }, Outcome::Success)]);
+}
+
+#[actix_rt::test]
+async fn a_record_that_does_not_match_stops_the_delivery() {
+    let identity = Identity::new();
+    let sink = identity.sink("").await;
+    let table = table(&sink, Ok(identity.record(false)));
+    let site = Site::start(&sink, table, StsAnswer::None, "use-dane yes");
+    let row = site.waits().await;
+    assert_eq!(row.dsn_status, "4.7.5 (cryptographic failure)");
+    assert!(row.dsn_diag.contains("matches no TLSA record"), "{}", row.dsn_diag);
+    assert_eq!(words(&row), ("dane", ""));
+    assert!(sink.messages().is_empty());
+    assert_eq!(site.failure(), ResultType::TlsaInvalid);
+}
+
+#[actix_rt::test]
+async fn an_attacker_who_strips_starttls_gets_nothing_where_there_are_records() {
+    let identity = Identity::new();
+    let sink = Sink::start(Behaviour::default()).await;
+    let table = table(&sink, Ok(identity.record(true)));
+    let site = Site::start(&sink, table, StsAnswer::None, "use-dane yes");
+    let row = site.waits().await;
+    assert!(row.dsn_diag.contains("does not offer STARTTLS"), "{}", row.dsn_diag);
+    assert!(sink.messages().is_empty());
+    assert_eq!(site.failure(), ResultType::StarttlsNotSupported);
+}
+
+/// A server from whose answers STARTTLS was taken, under every policy there is.
+#[actix_rt::test]
+async fn stripping_starttls_gains_clear_text_only_where_it_is_allowed() {
+    let identity = Identity::new();
+    let roots = identity.trusted();
+    let [enforce, testing] =
+        [mta_sts::Mode::Enforce, mta_sts::Mode::Testing].map(|mode| policy(mode, "*.x.example"));
+    let none = || StsAnswer::None;
+    let cases = [
+        ("use-starttls no", none(), ("none", "Clear (switched off)"), false),
+        ("use-starttls yes", none(), ("may", "Clear (not offered)"), true),
+        (&roots, none(), ("may-verify", "Clear (not offered)"), true),
+        ("use-mta-sts yes", testing, ("sts-testing", "Clear (not offered)"), true),
+        ("require-starttls yes", none(), ("encrypt", ""), true),
+        (&format!("require-starttls yes\n{roots}"), none(), ("verify", ""), true),
+        ("use-dane yes", none(), ("dane", ""), true),
+        ("use-mta-sts yes", enforce, ("sts", ""), true),
+    ];
+    for (rest, sts, expected, is_told) in cases {
+        let sink = Sink::start(Behaviour::default()).await;
+        let records = if rest == "use-dane yes" { identity.record(true) } else { Vec::new() };
+        let site = Site::start(&sink, table(&sink, Ok(records)), sts, rest);
+        let in_clear = !expected.1.is_empty();
+        let row = match in_clear {
+            true => site.delivered(RequireTls::Unasked).await,
+            false => site.waits().await,
+        };
+        assert_eq!(words(&row), expected, "{rest}");
+        assert_eq!(row.kind == RecordType::Delivery, in_clear, "{rest}");
+        assert_eq!(row.dsn_status.starts_with("4.7.4"), !in_clear, "{rest}: {}", row.dsn_status);
+        assert_eq!(sink.messages().len(), usize::from(in_clear), "{rest}");
+        match is_told {
+            true => assert_eq!(site.failure(), ResultType::StarttlsNotSupported, "{rest}"),
+            false => assert_eq!(site.told(), [], "{rest}"),
+        }
+    }
+}
+
+#[actix_rt::test]
+async fn replies_injected_before_the_handshake_are_not_heard() {
+    let sink = Sink::start(Behaviour { tls: Tls::Injects, ..Behaviour::default() }).await;
+    let names = table(&sink, Ok(Vec::new()));
+    let site = Site::start(&sink, names, StsAnswer::None, "require-starttls yes");
+    let row = site.waits().await;
+    assert!(row.dsn_status.starts_with("4.7.5"), "{}", row.dsn_status);
+    assert!(sink.messages().is_empty());
+    assert_eq!(site.failure(), ResultType::ValidationFailure);
+    let names = table(&sink, Ok(Vec::new()));
+    let site = Site::start(&sink, names, StsAnswer::None, "use-starttls yes");
+    let row = site.delivered(RequireTls::Unasked).await;
+    assert_eq!(words(&row), ("may", "Clear (handshake failed)"));
+    assert_eq!(sink.connections(), 3, "clear text has a connection of its own");
+}
+
+#[actix_rt::test]
+async fn the_fallback_waits_or_never_comes() {
+    for (when, delivered) in [("at-once", true), ("after-delay", false), ("never", false)] {
+        let sink = Sink::start(Behaviour { tls: Tls::Garbage, ..Behaviour::default() }).await;
+        let names = table(&sink, Ok(Vec::new()));
+        let rest = format!("tls-fallback {when}");
+        let site = Site::start(&sink, names, StsAnswer::None, &rest);
+        site.queue.submit(Message::default());
+        let first = |state: &testing::State| {
+            state.rows().first().cloned().or_else(|| state.records.first().cloned())
+        };
+        let row = site.queue.until(first).await;
+        assert_eq!(row.kind == RecordType::Delivery, delivered, "{when}: {row:?}");
+        assert_eq!(sink.messages().len(), usize::from(delivered));
+        if when == "after-delay" {
+            // An operator's impatience counts as the end of the wait.
+            site.delivery.wake("x.example".parse().unwrap());
+            let row = site.queue.until(|state| state.rows().first().cloned()).await;
+            assert_eq!(words(&row), ("may", "Clear (handshake failed)"));
+        }
+    }
+}
+
+#[actix_rt::test]
+async fn answers_that_do_not_validate_are_no_answers() {
+    for why in [Unanswered::Bogus, Unanswered::Failed("DNS server answered SERVFAIL".into())] {
+        let identity = Identity::new();
+        let sink = identity.sink("").await;
+        let table = table(&sink, Err(why));
+        let site = Site::start(&sink, table, StsAnswer::None, "use-dane yes");
+        let row = site.waits().await;
+        assert!(row.dsn_diag.contains("do not validate"), "{}", row.dsn_diag);
+        assert_eq!(words(&row), ("dane", ""));
+        assert_eq!(sink.connections(), 0);
+        assert_eq!(site.failure(), ResultType::DnssecInvalid);
+    }
+    // Nor is there a way to the domain then.
+    let sink = Sink::start(Behaviour::default()).await;
+    let mut names = table(&sink, Ok(Vec::new()));
+    let temporary = DnsError::Temporary("the answer does not validate".to_owned());
+    names.mx.insert("x.example".to_owned(), Err(temporary));
+    let site = Site::start(&sink, names, StsAnswer::None, "use-dane yes");
+    let row = site.waits().await;
+    assert!(row.dsn_diag.contains("does not validate"), "{}", row.dsn_diag);
+    assert_eq!(words(&row), ("dane", ""));
+    assert_eq!(site.failure(), ResultType::DnssecInvalid);
+}
+
+#[actix_rt::test]
+async fn records_that_cannot_be_used_still_demand_encryption() {
+    let useless = Tlsa { usage: 1, selector: 0, matching: 1, data: vec![0; 32] };
+    let identity = Identity::new();
+    let sink = identity.sink("").await;
+    let names = table(&sink, Ok(vec![useless.clone()]));
+    let site = Site::start(&sink, names, StsAnswer::None, "use-dane yes");
+    let row = site.delivered(RequireTls::Unasked).await;
+    assert_eq!(row.dlv_tls_policy, "dane-unusable");
+    assert_eq!(site.failure(), ResultType::TlsaInvalid);
+    let clear = Sink::start(Behaviour::default()).await;
+    let names = table(&clear, Ok(vec![useless]));
+    Site::start(&clear, names, StsAnswer::None, "use-dane yes").waits().await;
+    assert!(clear.messages().is_empty());
+}
+
+#[actix_rt::test]
+async fn without_the_directive_nobody_asks() {
+    let identity = Identity::new();
+    let sink = Sink::start(Behaviour::default()).await;
+    let table = table(&sink, Ok(identity.record(true)));
+    let enforce = policy(mta_sts::Mode::Enforce, "other.example");
+    let site = Site::start(&sink, table, enforce, "use-starttls yes");
+    let row = site.delivered(RequireTls::Unasked).await;
+    assert_eq!(words(&row), ("may", "Clear (not offered)"));
+    assert_eq!(site.failure(), ResultType::StarttlsNotSupported);
+}
+
+#[actix_rt::test]
+async fn an_enforced_policy_names_the_hosts_and_wants_good_certificates() {
+    let identity = Identity::new();
+    let sink = identity.sink("").await;
+    let start = |mx: &str, rest: &str| {
+        let enforce = policy(mta_sts::Mode::Enforce, mx);
+        let names = table(&sink, Ok(Vec::new()));
+        Site::start(&sink, names, enforce, &format!("use-mta-sts yes\n{rest}"))
+    };
+    let site = start("*.x.example", &identity.trusted());
+    let row = site.delivered(RequireTls::Unasked).await;
+    assert_eq!(words(&row), ("sts", "Verified"));
+    assert!(matches!(&site.told()[..], [(PolicyUsed::Sts(Some(_)), Outcome::Success)]));
+
+    let other = Identity::new();
+    let site = start("*.x.example", &other.trusted());
+    let row = site.waits().await;
+    assert!(row.dsn_diag.contains("cannot be verified"), "{}", row.dsn_diag);
+    assert_eq!(site.failure(), ResultType::CertificateNotTrusted);
+
+    let site = start("mx.other.example", &identity.trusted());
+    let row = site.waits().await;
+    assert!(row.dsn_diag.contains("does not name the host"), "{}", row.dsn_diag);
+    assert_eq!(site.failure(), ResultType::ValidationFailure);
+    assert_eq!(sink.messages().len(), 1);
+}
+
+#[actix_rt::test]
+async fn a_server_that_sends_strangers_away_has_not_encrypted_anything() {
+    let identity = Identity::new();
+    let [own, clients] = ["server.pem", "ca.pem"].map(|name| identity.directory.path().join(name));
+    let tls = Tls::Offered(accepting(own, Some(clients)));
+    let sink = Sink::start(Behaviour { tls, ..Behaviour::default() }).await;
+    let names = table(&sink, Ok(Vec::new()));
+    let site = Site::start(&sink, names, StsAnswer::None, "require-starttls yes");
+    let row = site.waits().await;
+    // Under TLS 1.3 the client's handshake is done before it hears of that.
+    let why = "and TLS is required: the server ended TLS: certificate required";
+    assert!(row.dsn_diag.contains(why), "{}", row.dsn_diag);
+    assert_eq!(words(&row), ("encrypt", ""));
+    assert_eq!(site.failure(), ResultType::ValidationFailure);
+    assert_eq!(site.delivery.tls_since_start().encrypted, 0);
+}
+
+#[actix_rt::test]
+async fn a_policy_in_testing_is_reported_and_stops_nothing() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let testing = policy(mta_sts::Mode::Testing, "*.x.example");
+    let site = Site::start(&sink, table(&sink, Ok(Vec::new())), testing, "use-mta-sts yes");
+    let row = site.delivered(RequireTls::Unasked).await;
+    assert_eq!(words(&row), ("sts-testing", "Clear (not offered)"));
+    assert_eq!(site.failure(), ResultType::StarttlsNotSupported);
+}
+
+#[actix_rt::test]
+async fn a_message_that_requires_tls_gets_a_session_that_is_fit_for_it() {
+    let identity = Identity::new();
+    let sink = identity.sink("250-REQUIRETLS\r\n").await;
+    let table = table(&sink, Ok(identity.record(true)));
+    let site = Site::start(&sink, table, StsAnswer::None, "use-starttls yes\nmax-smtp-out 1");
+    let row = site.delivered(RequireTls::Required).await;
+    assert_eq!((row.kind, words(&row)), (RecordType::Delivery, ("dane", "Verified")));
+    let message = sink.messages().remove(0);
+    assert!(message.mail.ends_with(" REQUIRETLS"), "{}", message.mail);
+    // The first session had been opened as usual, and was left.
+    assert_eq!(sink.connections(), 2);
+    // Other messages may use the new one.
+    site.queue.submit(Message::default());
+    site.queue.until_empty().await;
+    assert!(!sink.messages()[1].mail.contains("REQUIRETLS"));
+}
+
+#[actix_rt::test]
+async fn what_a_sender_requires_and_cannot_be_had_goes_back() {
+    let identity = Identity::new();
+    let proved = identity.record(true);
+    let sink = identity.sink("").await;
+    let names = table(&sink, Ok(proved.clone()));
+    let site = Site::start(&sink, names, StsAnswer::None, "use-starttls yes");
+    let row = site.delivered(RequireTls::Required).await;
+    assert_eq!(row.kind, RecordType::Bounce);
+    assert!(row.dsn_status.starts_with("5.7.30"), "{}", row.dsn_status);
+
+    let sink = identity.sink("250-REQUIRETLS\r\n").await;
+    let unsigned = Table { signed: false, ..table(&sink, Ok(proved.clone())) };
+    let site = Site::start(&sink, unsigned, StsAnswer::None, &identity.trusted());
+    let row = site.delivered(RequireTls::Required).await;
+    assert!(row.dsn_status.starts_with("5.7.10"), "{}", row.dsn_status);
+    assert!(row.dsn_diag.contains("vouches for"), "{}", row.dsn_diag);
+
+    let clear = Sink::start(Behaviour::default()).await;
+    let site = Site::start(&clear, table(&clear, Ok(proved)), StsAnswer::None, "");
+    let row = site.delivered(RequireTls::Required).await;
+    assert!(row.dsn_status.starts_with("5.7.10"), "{}", row.dsn_status);
+    assert!(sink.messages().is_empty() && clear.messages().is_empty());
+    let bounced = |state: &testing::State| state.outcomes()[0].clone();
+    let outcome = site.queue.look(bounced);
+    assert_eq!((outcome.class, outcome.status), (Class::Bounced, Status(5, 7, 10)));
+}
+
+#[actix_rt::test]
+async fn a_message_with_tls_required_no_passes_a_policy_that_holds_up_others() {
+    let identity = Identity::new();
+    let sink = identity.sink("").await;
+    let names = table(&sink, Ok(identity.record(false)));
+    let site = Site::start(&sink, names, StsAnswer::None, "use-dane yes");
+    site.queue.submit(Message { from: "held@client.example", ..Message::default() });
+    let require_tls = RequireTls::NotRequired;
+    site.queue.submit(Message { require_tls, ..Message::default() });
+    let row = site.queue.until(|state| state.rows().first().cloned()).await;
+    assert_eq!((row.kind, row.orig.as_str()), (RecordType::Delivery, "sender@client.example"));
+    assert_eq!(words(&row), ("tls-required-no", "Untrusted"));
+    assert_eq!(sink.messages().len(), 1);
+    assert_eq!(site.queue.look(|state| state.outcomes().len()), 1, "the other one waits");
+}
+
+#[actix_rt::test]
+async fn a_message_with_tls_required_no_does_not_wait_with_others() {
+    let identity = Identity::new();
+    let sink = identity.sink("").await;
+    let names = table(&sink, Ok(identity.record(false)));
+    let rest = "use-dane yes\nmax-msg-per-connection 1";
+    let site = Site::start(&sink, names, StsAnswer::None, rest);
+    site.waits().await;
+    let require_tls = RequireTls::NotRequired;
+    for _ in 0..3 {
+        site.queue.submit(Message { require_tls, ..Message::default() });
+    }
+    site.queue.until(|state| (state.count(Class::Delivered) == 3).then_some(())).await;
+    assert_eq!(site.queue.look(|state| state.messages.len()), 1, "the first one waits");
+}
+
+#[actix_rt::test]
+async fn a_message_with_tls_required_no_may_be_in_other_hands_for_a_moment() {
+    let identity = Identity::new();
+    let sink = identity.sink("").await;
+    let names = table(&sink, Ok(identity.record(false)));
+    let site = Site::start(&sink, names, StsAnswer::None, "use-dane yes");
+    // As when the queue is gone through for what is too old.
+    let first = Locator { group: GROUP, index: 1, slot: 0 };
+    let taken = site.delivery.env.claims.take(first, [0]).unwrap();
+    let require_tls = RequireTls::NotRequired;
+    assert_eq!(site.queue.submit(Message { require_tls, ..Message::default() }), first);
+    site.waits().await;
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    assert!(sink.messages().is_empty());
+    drop(taken);
+    site.queue.until(|state| (state.count(Class::Delivered) == 1).then_some(())).await;
+}
+
+#[actix_rt::test]
+async fn an_operator_sees_each_step_and_what_follows_from_it() {
+    let identity = Identity::new();
+    let sink = identity.sink("").await;
+    let names = table(&sink, Ok(identity.record(true)));
+    let testing = policy(mta_sts::Mode::Testing, "*.x.example");
+    let site = Site::start(&sink, names, testing, "use-starttls yes");
+    let candidate = convoy_dns::mx_route::Candidate {
+        host: HOST.to_owned(),
+        address: sink.address,
+        preference: 10,
+        domain: Some("x.example".to_owned()),
+    };
+    let queue: QueueName = "x.example".parse().unwrap();
+    let visit = Visit { queue, candidate, connect: true, use_dane: true, use_mta_sts: true };
+    let mut sights = site.delivery.visit(visit);
+    let mut text = String::new();
+    while let Some(sight) = sights.recv().await {
+        text.push_str(&match sight {
+            Sight::Fact(line) => format!("{line}\n"),
+            Sight::Problem(line) => format!("! {line}\n"),
+            Sight::Sent(line) => format!("<<< {line}\n"),
+            Sight::Received(line) => format!(">>> {line}\n"),
+        });
+    }
+    for expected in [
+        "x.example MX: 1 (secure)",
+        "mx.x.example A: 1 (secure)",
+        "TLSA 3 0 0 ",
+        "MTA-STS policy 1: mode testing, *.x.example names mx.x.example",
+        "policy dane: the certificate has to match a TLSA record",
+        "<<< EHLO mta.example",
+        "decision: STARTTLS",
+        "verdict Verified by TLSA 3 0 0 ",
+        "decision: mail goes out inside TLS; reported as a success",
+        "<<< QUIT",
+    ] {
+        assert!(text.contains(expected), "{expected} is missing in\n{text}");
+    }
+    assert!(site.told().is_empty() && sink.messages().is_empty());
+}

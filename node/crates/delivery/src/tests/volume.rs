@@ -1,0 +1,92 @@
+//! Limits on the volume of mail, on new connections, and on the hosts of one attempt.
+
+use std::time::Duration;
+
+use convoy_base::clock::monotonic;
+
+use super::{Site, to};
+use crate::testing::{Behaviour, Message, Sink};
+use crate::*;
+
+/// Mail for all domains goes to `sinks`, in this order.
+fn site(sinks: &[&Sink], rest: &str) -> Site {
+    let hosts: Vec<String> =
+        sinks.iter().map(|sink| format!("[127.0.0.1]:{}", sink.address.port())).collect();
+    Site::start(&format!("<domain *>\n smtp-hosts {}\n{rest}\n</domain>\n", hosts.join("; ")))
+}
+
+fn of_size(bytes: usize) -> String {
+    let head = "Subject: x\r\n\r\n";
+    format!("{head}{}\r\n", "x".repeat(bytes - head.len() - 2))
+}
+
+#[actix_rt::test]
+async fn a_queue_delivers_no_more_bytes_than_its_rate_allows() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = site(&[&sink], "max-data-volume-rate 10000/s");
+    let body = of_size(1000);
+    let start = monotonic();
+    for _ in 0..6 {
+        site.queue.submit(Message { body: &body, ..Message::default() });
+    }
+    site.queue.until_empty().await;
+    // Five intervals of a tenth of a second, but for what may be caught up.
+    let took = monotonic() - start;
+    assert!(took >= Duration::from_millis(350), "{took:?}");
+    assert_eq!(sink.messages().len(), 6);
+}
+
+#[actix_rt::test]
+async fn what_is_refused_counts_for_nothing_and_what_is_too_large_goes_all_the_same() {
+    let rcpt = vec![("no@", "550 5.1.1 unknown")];
+    let sink = Sink::start(Behaviour { rcpt, ..Behaviour::default() }).await;
+    let site = site(&[&sink], "max-data-volume-rate 100/h");
+    let body = of_size(1000);
+    for recipient in ["no@x.example", "no@x.example", "yes@x.example"] {
+        // Ten hours would pass before the next one if this counted.
+        site.send(Message { body: &body, ..to(&[recipient]) }).await;
+    }
+    assert_eq!(sink.messages().len(), 1);
+}
+
+#[actix_rt::test]
+async fn connections_of_a_queue_begin_one_after_the_other() {
+    let gate = Arc::new(tokio::sync::Semaphore::new(0));
+    let sink =
+        Sink::start(Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() }).await;
+    let site = site(&[&sink], "smtp-out-rampup-interval 1s");
+    let start = monotonic();
+    for _ in 0..2 {
+        site.queue.submit(Message::default());
+    }
+    // The first one gets no answer, so the second one needs a connection of its own.
+    while sink.arrivals() < 2 {
+        sink.arrived.notified().await;
+    }
+    let took = monotonic() - start;
+    assert!(took >= Duration::from_millis(950), "{took:?}");
+    gate.add_permits(2);
+    site.queue.until_empty().await;
+    assert_eq!(sink.connections(), 2);
+}
+
+#[actix_rt::test]
+async fn an_attempt_tries_as_many_hosts_as_it_may_and_the_next_one_the_others() {
+    let greeting = "421 4.3.2 not now";
+    let busy = Sink::start(Behaviour { greeting, ..Behaviour::default() }).await;
+    let good = Sink::start(Behaviour::default()).await;
+    let site = site(&[&busy, &good], "mx-connection-attempts 1\n retry-after 1s");
+    site.send(Message::default()).await;
+    assert_eq!((busy.connections(), good.connections()), (1, 1));
+    // The queue has waited in between.
+    site.queue.look(|state| assert_eq!(state.records.len(), 1));
+}
+
+#[actix_rt::test]
+async fn a_host_to_which_there_is_no_way_has_failed_whatever_its_limits() {
+    let host = "<domain x.example>\n smtp-hosts [255.255.255.255]:25\n</domain>\n";
+    let site = Site::start(&format!("ip-connection-limit 255.255.255.0/24 5\n{host}"));
+    site.queue.submit(Message::default());
+    let row = site.queue_row().await;
+    assert!(row.dsn_status.starts_with("4.4.1"), "{row:?}");
+}

@@ -1,0 +1,209 @@
+//! What is known of a host before it is connected to, as far as encryption is concerned: its TLSA
+//! records, its domain's MTA-STS policy, and what is remembered of it.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use convoy_config::DomainSettings;
+use convoy_dns::Resolve;
+use convoy_dns::mx_route::Candidate;
+use convoy_message::RequireTls;
+use convoy_tls::connector::verify::Check;
+use convoy_tls::dane::lookup::{self, Found, Target};
+use convoy_tls::mta_sts::{Mode, StsAnswer};
+use convoy_tls::policy::{Clear, Dane, Demand, Situation, Sts, Told};
+use convoy_tls::tlsrpt_event::{Outcome, PolicyUsed, TlsEvent};
+
+use crate::context::Environment;
+
+/// Everything that bears on the encryption of one host.
+pub(crate) struct Assessment {
+    pub(crate) situation: Situation,
+    /// None when DNSSEC was not asked.
+    pub(crate) dane: Option<Found>,
+    /// When TLS with the host failed, and how, if that is remembered.
+    pub(crate) broken: Option<String>,
+    sts: StsAnswer,
+}
+
+/// For whom hosts are looked at.
+#[derive(Clone, Copy)]
+pub(crate) struct Asker<'a> {
+    pub(crate) env: &'a Environment,
+    pub(crate) settings: &'a DomainSettings,
+    pub(crate) use_dane: bool,
+    pub(crate) use_mta_sts: bool,
+    /// What the sender of the message asks for.
+    pub(crate) require: RequireTls,
+    /// The queue has waited for its first back-off.
+    pub(crate) waited: bool,
+}
+
+impl<'a> Asker<'a> {
+    /// The resolver for a route: one that validates where that matters.
+    pub(crate) fn resolver(&self) -> &'a dyn Resolve {
+        if self.asks_dnssec() { self.env.validator.as_ref() } else { self.env.resolver.as_ref() }
+    }
+
+    /// What is known without asking anybody.
+    pub(crate) fn situation(&self) -> Situation {
+        Situation { require: self.require, waited: self.waited, ..Situation::of(self.settings) }
+    }
+
+    /// A sender who requires TLS wants to know where the mail goes, too (RFC 8689 4.2.1).
+    pub(crate) fn asks_dnssec(&self) -> bool {
+        let wanted = self.use_dane || self.require == RequireTls::Required;
+        wanted && self.situation().heeds_domain()
+    }
+
+    async fn dane(&self, candidate: &Candidate) -> Option<Found> {
+        if self.asks_dnssec() {
+            Some(lookup::find(self.env.validator.as_ref(), target(candidate)).await)
+        } else {
+            None
+        }
+    }
+
+    /// Does the recipient's MTA-STS policy matter?
+    pub(crate) fn asks_sts(&self) -> bool {
+        self.use_mta_sts && self.situation().heeds_domain()
+    }
+
+    async fn sts(&self, candidate: &Candidate) -> StsAnswer {
+        match &candidate.domain {
+            Some(domain) if self.asks_sts() => self.env.policies.policy_for(domain).await,
+            Some(_) | None => StsAnswer::None,
+        }
+    }
+}
+
+impl Assessment {
+    pub(crate) async fn of(asker: Asker<'_>, candidate: &Candidate) -> Self {
+        let (dane, sts) = (asker.dane(candidate).await, asker.sts(candidate).await);
+        let mut situation = asker.situation();
+        situation.sts = state_of(&sts, &candidate.host);
+        situation.dane = dane.as_ref().map_or(Dane::NotAsked, |found| found.state);
+        situation.sound_route = dane.as_ref().is_some_and(|found| found.sound_route)
+            || candidate.domain.is_none()
+            || matches!(situation.sts, Sts::Enforce { names: true } | Sts::Testing { names: true });
+        let verifies = situation.rule().demand != Demand::Nothing;
+        let broken = asker.env.broken_tls.reason(candidate.address, verifies, &candidate.host);
+        situation.broken = broken.is_some();
+        Self { situation, dane, broken, sts }
+    }
+
+    /// What MTA-STS says, in a line; none when nobody asked or the domain has no policy.
+    pub(crate) fn sts_line(&self, host: &str) -> Option<String> {
+        match &self.sts {
+            StsAnswer::None => None,
+            StsAnswer::FetchFailed { result, detail } => {
+                Some(format!("MTA-STS policy: {result}: {detail}"))
+            }
+            StsAnswer::Policy(policy) => {
+                let named = match (policy.mode, policy.covering(host)) {
+                    (Mode::None, _) => "it asks for nothing".to_owned(),
+                    (_, Some(pattern)) => format!("{pattern} names {host}"),
+                    (_, None) => format!("it does not name {host}"),
+                };
+                Some(format!("MTA-STS policy {}: mode {}, {named}", policy.id, policy.mode))
+            }
+        }
+    }
+
+    /// What the server's certificate has to prove.
+    pub(crate) fn check(&self) -> Check {
+        let records = self.dane.as_ref().and_then(|found| found.check.clone());
+        match (self.situation.rule().demand, records) {
+            (Demand::Tlsa, Some(records)) => Check::Tlsa(Arc::new(records)),
+            // Without a record to match, the decision will not take anything for a match.
+            (Demand::Tlsa, None) | (Demand::Pkix, _) => Check::Pkix,
+            (Demand::Nothing, _) => Check::Record,
+        }
+    }
+
+    /// The name to ask the server for: that under which its records are (RFC 7672 3.2.1).
+    pub(crate) fn server_name<'a>(&'a self, candidate: &'a Candidate) -> &'a str {
+        match &self.dane {
+            Some(found) if found.state == Dane::Usable => &found.base,
+            Some(_) | None => &candidate.host,
+        }
+    }
+
+    /// The reason of a decision, with what is known besides.
+    pub(crate) fn clear(&self, clear: Clear) -> String {
+        let broken = self.broken.as_ref().filter(|_| clear == Clear::Remembered);
+        broken.map_or_else(|| clear.to_string(), |why| format!("{clear}: {why}"))
+    }
+
+    /// What is reported of a connection; none when nothing is.
+    pub(crate) fn event(
+        &self,
+        candidate: &Candidate,
+        queue_domain: &str,
+        reached: Option<(IpAddr, Option<IpAddr>)>,
+        told: Told,
+        detail: &str,
+    ) -> Option<TlsEvent> {
+        let outcome = match told {
+            Told::Nothing => return None,
+            Told::Success => Outcome::Success,
+            // A policy that cannot be had is no fault of the connection.
+            Told::Failure(result) => {
+                let detail = match &self.sts {
+                    StsAnswer::FetchFailed { result: of, detail } if *of == result => detail,
+                    _ => detail,
+                };
+                Outcome::Failure { result, detail: detail.to_owned() }
+            }
+        };
+        Some(TlsEvent {
+            domain: candidate.domain.as_deref().unwrap_or(queue_domain).to_owned(),
+            policy: self.policy(),
+            mx_host: candidate.host.clone(),
+            receiving_ip: reached.map(|(to, _)| to),
+            sending_ip: reached.and_then(|(_, from)| from),
+            outcome,
+        })
+    }
+
+    fn policy(&self) -> PolicyUsed {
+        if let Some(found) = &self.dane
+            && matches!(found.state, Dane::Usable | Dane::Unusable | Dane::Bogus)
+        {
+            return PolicyUsed::Tlsa {
+                records: found.records.iter().map(ToString::to_string).collect(),
+            };
+        }
+        match &self.sts {
+            StsAnswer::Policy(policy) if policy.mode != Mode::None => {
+                PolicyUsed::Sts(Some(Arc::clone(policy)))
+            }
+            StsAnswer::FetchFailed { .. } => PolicyUsed::Sts(None),
+            StsAnswer::Policy(_) | StsAnswer::None => PolicyUsed::NoPolicyFound,
+        }
+    }
+}
+
+fn target(candidate: &Candidate) -> Target<'_> {
+    Target {
+        domain: candidate.domain.as_deref(),
+        host: &candidate.host,
+        address: candidate.address.ip(),
+        port: candidate.address.port(),
+    }
+}
+
+fn state_of(answer: &StsAnswer, host: &str) -> Sts {
+    match answer {
+        StsAnswer::None => Sts::None,
+        StsAnswer::FetchFailed { result, .. } => Sts::Failed(*result),
+        StsAnswer::Policy(policy) => {
+            let names = policy.matches(host);
+            match policy.mode {
+                Mode::None => Sts::None,
+                Mode::Testing => Sts::Testing { names },
+                Mode::Enforce => Sts::Enforce { names },
+            }
+        }
+    }
+}

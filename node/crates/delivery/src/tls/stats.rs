@@ -1,0 +1,218 @@
+//! What happened with TLS lately, per domain and in total.
+//!
+//! A session's opening collects what it sees in [`Observed`] and tells it here once, at its end.
+
+mod window;
+
+use convoy_base::clock::{Timestamp, monotonic};
+use convoy_message::{TlsLately, TlsTally};
+use convoy_tls::connector::Established;
+use convoy_tls::policy::{Event, Step};
+use parking_lot::Mutex;
+
+use self::window::Window;
+
+/// Failures of one attempt at a host that are counted: it takes two connections, and one for each
+/// that was cut.
+const FAILURES_MAX: usize = 8;
+
+/// What one attempt at a host has shown of TLS.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Observed {
+    encrypted: Option<Encrypted>,
+    clear: &'static str,
+    failures: Vec<(&'static str, String)>,
+}
+
+#[derive(Clone, Debug)]
+struct Encrypted {
+    protocol: String,
+    cipher: String,
+    group: &'static str,
+    verdict: String,
+    resumed: bool,
+}
+
+impl Observed {
+    /// A connection begins: one before it was cut, or is followed by this one in clear.
+    pub(crate) fn connecting(&mut self) {
+        self.encrypted = None;
+    }
+
+    /// A handshake succeeded.
+    pub(crate) fn encrypted(&mut self, established: &Established) {
+        self.encrypted = Some(Encrypted {
+            protocol: established.info.protocol.clone(),
+            cipher: established.info.cipher.clone(),
+            group: established.group,
+            verdict: established.verdict.to_string(),
+            resumed: established.resumed,
+        });
+    }
+
+    /// TLS failed in this way; `why` says more.
+    pub(crate) fn failed(&mut self, kind: &'static str, why: &str) {
+        if self.failures.len() < FAILURES_MAX {
+            self.failures.push((kind, why.to_owned()));
+        }
+    }
+
+    /// If a session comes of it, it will be in clear for this reason.
+    pub(crate) const fn in_clear(&mut self, reason: &'static str) {
+        self.clear = reason;
+    }
+
+    /// The policy was asked; `why` says more about a failure.
+    pub(crate) fn decided(&mut self, event: Event, step: Step, why: &str) {
+        let left = matches!(step, Step::Leave(_));
+        match event {
+            Event::NotOffered if left => self.failed("STARTTLS not offered", why),
+            Event::Offered | Event::NotOffered => {}
+            Event::Refused => self.failed("STARTTLS refused", why),
+            Event::HandshakeFailed => {
+                // It may have seemed to be done.
+                self.encrypted = None;
+                self.failed("handshake failed", why);
+            }
+            Event::Unverified(_) => self.failed("certificate not verified", why),
+            Event::Secured(_) if left => self.failed("certificate not verified", why),
+            Event::Secured(_) => {}
+        }
+        if let Step::ClearHere(clear) | Step::ClearOnNewConnection(clear) = step {
+            self.in_clear(clear.reason());
+        }
+    }
+
+    /// What is to be counted, for a session that was opened or not.
+    fn tally(&self, is_open: bool, now: Timestamp) -> TlsTally {
+        let mut tally = TlsTally::default();
+        for (kind, reason) in &self.failures {
+            tally.fail(kind, now, reason);
+        }
+        match &self.encrypted {
+            Some(encrypted) => {
+                tally.encrypted = 1;
+                tally.resumed = u64::from(encrypted.resumed);
+                tally.protocols.add(&encrypted.protocol, 1);
+                tally.ciphers.add(&encrypted.cipher, 1);
+                // A resumed session of TLS 1.2 exchanges no keys.
+                let group = if encrypted.group.is_empty() { "none" } else { encrypted.group };
+                tally.groups.add(group, 1);
+                tally.verdicts.add(&encrypted.verdict, 1);
+            }
+            None if is_open => {
+                tally.clear = 1;
+                tally.clear_reasons.add(self.clear, 1);
+            }
+            None => tally.failed = u64::from(!self.failures.is_empty()),
+        }
+        tally
+    }
+}
+
+/// The counts of this node.
+#[derive(Default)]
+pub(crate) struct TlsLog {
+    window: Mutex<Window>,
+}
+
+impl TlsLog {
+    /// An attempt at a host of `domain` has ended, with a session or without.
+    pub(crate) fn opened(&self, domain: &str, observed: &Observed, is_open: bool) {
+        let tally = observed.tally(is_open, Timestamp::now());
+        self.window.lock().add(monotonic(), domain, &tally);
+    }
+
+    /// What happened in the last hour.
+    pub(crate) fn lately(&self) -> TlsLately {
+        self.window.lock().lately(monotonic())
+    }
+
+    /// What happened since the start.
+    pub(crate) fn since_start(&self) -> TlsTally {
+        self.window.lock().since_start().clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_message::{Status, TlsInfo};
+    use convoy_tls::connector::verify::Verdict;
+    use convoy_tls::policy::{Cause, Clear, Leave, Seen};
+
+    use super::*;
+
+    fn established(resumed: bool) -> Established {
+        let protocol = "TLSv1.2".to_owned();
+        let cipher = "ECDHE-RSA-AES128-GCM-SHA256".to_owned();
+        Established {
+            info: TlsInfo { protocol, cipher },
+            bits: 128,
+            group: if resumed { "" } else { "X25519" },
+            verdict: Verdict::Trusted,
+            fault: None,
+            seen: Seen::Unverified(Cause::WrongName),
+            record: None,
+            summary: String::new(),
+            certificate: String::new(),
+            resumed,
+        }
+    }
+
+    const LEFT: Step =
+        Step::Leave(Leave { bounces: false, status: Status(4, 7, 5), reason: "", held: "" });
+
+    /// `encrypted resumed clear failed`, why in clear, and kinds of failures.
+    fn line(tally: &TlsTally) -> String {
+        let names: Vec<_> = tally.clear_reasons.iter().map(|(name, _)| name).collect();
+        let kinds: Vec<_> = tally.failures.iter().map(|(kind, _)| kind.as_str()).collect();
+        let TlsTally { encrypted, resumed, clear, failed, .. } = tally;
+        format!("{encrypted}{resumed}{clear}{failed} {} {}", names.join(","), kinds.join(","))
+    }
+
+    #[test]
+    fn every_end_of_an_opening_is_counted_once() {
+        let check = |events: &[(Event, Step)], is_open: bool, expected: &str| {
+            let mut observed = Observed::default();
+            for (event, step) in events {
+                observed.decided(*event, *step, "why");
+            }
+            assert_eq!(line(&observed.tally(is_open, Timestamp(1))), expected, "{events:?}");
+        };
+        let start = (Event::Offered, Step::StartTls);
+        let here = Step::ClearHere;
+        check(&[(Event::NotOffered, here(Clear::NotOffered))], true, "0010 not offered ");
+        check(&[(Event::NotOffered, LEFT)], false, "0001  STARTTLS not offered");
+        check(&[(Event::Offered, here(Clear::Off))], true, "0010 switched off ");
+        check(&[(Event::Offered, here(Clear::Remembered))], true, "0010 known to fail ");
+        let clear = [start, (Event::Refused, here(Clear::Refused))];
+        check(&clear, true, "0010 refused STARTTLS refused");
+        let again = Step::ClearOnNewConnection(Clear::HandshakeFailed);
+        let failed = [start, (Event::HandshakeFailed, again)];
+        check(&failed, true, "0010 handshake failed handshake failed");
+        check(&failed, false, "0001  handshake failed");
+        let deferred = [start, (Event::Unverified(Cause::Expired), LEFT)];
+        check(&deferred, false, "0001  certificate not verified");
+        // A host that was not even reached says nothing of TLS.
+        check(&[], false, "0000  ");
+    }
+
+    #[test]
+    fn a_session_tells_what_was_negotiated() {
+        let mut observed = Observed::default();
+        observed.decided(Event::Offered, Step::StartTls, "");
+        observed.encrypted(&established(false));
+        // It counts as encrypted whatever became of it afterwards.
+        for is_open in [true, false] {
+            let tally = observed.tally(is_open, Timestamp(1));
+            assert_eq!(line(&tally), "1000  ");
+            assert_eq!(tally.protocols.of("TLSv1.2"), 1);
+            assert_eq!(tally.ciphers.of("ECDHE-RSA-AES128-GCM-SHA256"), 1);
+            assert_eq!(tally.groups.of("X25519"), 1);
+            assert_eq!(tally.verdicts.of("Trusted"), 1);
+        }
+        observed.encrypted(&established(true));
+        let tally = observed.tally(true, Timestamp(1));
+        assert_eq!((line(&tally).as_str(), tally.groups.of("none")), ("1100  ", 1));
+    }
+}

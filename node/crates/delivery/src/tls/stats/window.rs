@@ -1,0 +1,114 @@
+//! Counts of the last hour in bounded memory: twelve slots of five minutes, each with a bounded
+//! number of domains.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use convoy_base::clock::Instant;
+use convoy_message::{TlsLately, TlsTally};
+
+/// What is remembered.
+const WINDOW: Duration = Duration::from_secs(3600);
+/// One slot of it.
+const SLOT: Duration = Duration::from_secs(300);
+/// Domains in a slot that are counted by name; those that come later are summed up.
+const DOMAINS_MAX: usize = 512;
+
+struct Slot {
+    began: Instant,
+    domains: BTreeMap<String, TlsTally>,
+    others: TlsTally,
+}
+
+/// The slots, and everything since the start.
+#[derive(Default)]
+pub(super) struct Window {
+    slots: VecDeque<Slot>,
+    since_start: TlsTally,
+}
+
+impl Window {
+    pub(super) fn add(&mut self, now: Instant, domain: &str, tally: &TlsTally) {
+        if *tally == TlsTally::default() {
+            return;
+        }
+        self.since_start.merge(tally);
+        self.expire(now);
+        let current = self.slots.back().is_some_and(|slot| now < slot.began + SLOT);
+        if !current {
+            let (domains, others) = (BTreeMap::new(), TlsTally::default());
+            self.slots.push_back(Slot { began: now, domains, others });
+        }
+        let Some(slot) = self.slots.back_mut() else { return };
+        if let Some(known) = slot.domains.get_mut(domain) {
+            known.merge(tally);
+        } else if slot.domains.len() < DOMAINS_MAX {
+            slot.domains.insert(domain.to_owned(), tally.clone());
+        } else {
+            slot.others.merge(tally);
+        }
+    }
+
+    /// A slot goes when nothing in it is recent any more.
+    fn expire(&mut self, now: Instant) {
+        while self.slots.front().is_some_and(|slot| now >= slot.began + WINDOW) {
+            self.slots.pop_front();
+        }
+    }
+
+    pub(super) fn lately(&mut self, now: Instant) -> TlsLately {
+        self.expire(now);
+        let mut lately = TlsLately { window: WINDOW, ..TlsLately::default() };
+        for slot in &self.slots {
+            lately.others.merge(&slot.others);
+            for (domain, tally) in &slot.domains {
+                lately.domains.entry(domain.clone()).or_default().merge(tally);
+            }
+        }
+        lately
+    }
+
+    pub(super) const fn since_start(&self) -> &TlsTally {
+        &self.since_start
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_base::clock::monotonic;
+
+    use super::*;
+
+    fn encrypted() -> TlsTally {
+        TlsTally { encrypted: 1, ..TlsTally::default() }
+    }
+
+    #[test]
+    fn an_hour_is_remembered_and_the_total_only_grows() {
+        let (mut window, start) = (Window::default(), monotonic());
+        for minute in 0..180 {
+            window.add(start + Duration::from_secs(60 * minute), "a.example", &encrypted());
+            assert!(window.slots.len() <= 12);
+        }
+        let last = start + Duration::from_secs(60 * 179);
+        let lately = window.lately(last);
+        let sessions = lately.domains["a.example"].encrypted;
+        assert!((55..=60).contains(&sessions), "{sessions}");
+        assert_eq!(window.since_start().encrypted, 180);
+        let lately = window.lately(last + WINDOW);
+        assert!(lately.domains.is_empty());
+    }
+
+    #[test]
+    fn domains_beyond_the_bound_are_summed_up() {
+        let (mut window, now) = (Window::default(), monotonic());
+        for n in 0..DOMAINS_MAX + 10 {
+            window.add(now, &format!("d{n}.example"), &encrypted());
+        }
+        window.add(now, "d0.example", &encrypted());
+        window.add(now, "nothing.example", &TlsTally::default());
+        let lately = window.lately(now);
+        assert_eq!((lately.domains.len(), lately.others.encrypted), (DOMAINS_MAX, 10));
+        assert_eq!(lately.domains["d0.example"].encrypted, 2);
+    }
+}

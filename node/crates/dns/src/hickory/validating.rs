@@ -1,0 +1,400 @@
+//! The same resolver with DNSSEC: it asks for signatures, follows them to a trust anchor, and tells
+//! how far each answer can be believed.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use hickory_resolver::lookup::Lookup;
+use hickory_resolver::net::{DnsError as NetDnsError, NetError};
+use hickory_resolver::proto::dnssec::{Proof, TrustAnchors};
+use hickory_resolver::proto::op::ResponseCode;
+use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
+
+use super::{ResolverError, SystemResolver, complete, host_text};
+use crate::dnssec::{Canonical, Security, Signed, SignedHost, Unanswered, Validate};
+use crate::tlsa::{DATA_MAX_BYTES, RECORDS_MAX, Tlsa};
+use crate::{DnsError, Mx};
+
+/// Aliases that are followed here; the library follows as many.
+pub(super) const ALIASES_MAX: usize = 8;
+/// Nobody is asked about names below these: the library knows what there is (RFC 6761, RFC 7686).
+const RESERVED: [&str; 3] = ["localhost", "invalid", "onion"];
+
+/// Why a file of trust anchors cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum AnchorsError {
+    /// It cannot be read.
+    #[error("{}: {source}", path.display())]
+    Read {
+        /// The file.
+        path: PathBuf,
+        /// What the system said.
+        source: std::io::Error,
+    },
+    /// It holds no DNSKEY records, or something else.
+    #[error("{}: {fault}", path.display())]
+    Content {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        fault: String,
+    },
+}
+
+/// The keys of a file of DNSKEY records.
+///
+/// # Errors
+/// When it cannot be read, or holds none.
+pub fn anchors(path: &Path) -> Result<TrustAnchors, AnchorsError> {
+    let content = |fault: String| AnchorsError::Content { path: path.to_owned(), fault };
+    let text = std::fs::read_to_string(path)
+        .map_err(|source| AnchorsError::Read { path: path.to_owned(), source })?;
+    let keys = text.lines().any(|line| {
+        let line = line.split(';').next().unwrap_or_default();
+        line.split_ascii_whitespace().any(|word| word.eq_ignore_ascii_case("DNSKEY"))
+    });
+    if !keys {
+        return Err(content("no DNSKEY record in this file".to_owned()));
+    }
+    text.parse().map_err(|error| content(format!("{error}")))
+}
+
+impl SystemResolver {
+    /// Like [`Self::new`], and validates by the keys of `anchors`, or of the root zone.
+    ///
+    /// # Errors
+    /// When no server is known, or the file of trust anchors cannot be used.
+    pub fn validating(
+        name_servers: &[SocketAddr],
+        udp_bytes: Option<u16>,
+        anchors: Option<&Path>,
+    ) -> Result<Self, ResolverError> {
+        let keys = anchors.map(self::anchors).transpose()?.unwrap_or_default();
+        Self::build(name_servers, udp_bytes, Some(Arc::new(keys)))
+    }
+
+    async fn signed(&self, name: Name, kind: RecordType) -> Result<Found, Unanswered> {
+        match self.raw(name, kind).await {
+            Ok(found) => Ok(Found::of(found, kind)),
+            Err(error) => Found::none(error),
+        }
+    }
+
+    pub(super) fn validates(&self) -> bool {
+        self.resolver.options().validate
+    }
+
+    /// Why a look-up gave nothing. Whoever could have a name denied that exists could have mail
+    /// returned.
+    pub(super) async fn reason(&self, name: &Name, error: NetError) -> DnsError {
+        let reason = super::error(error.clone());
+        if !self.validates() || matches!(reason, DnsError::Temporary(_)) {
+            return reason;
+        }
+        let proved = match Found::none(error) {
+            Ok(denial) => self.prove(name, &denial).await,
+            Err(unanswered) => Err(unanswered),
+        };
+        proved.map_or_else(|unanswered| DnsError::Temporary(unanswered.to_string()), |()| reason)
+    }
+
+    /// That there is nothing needs a proof, unless it is proved that the zone is not signed.
+    async fn prove(&self, name: &Name, found: &Found) -> Result<(), Unanswered> {
+        let mut end = name.clone();
+        for _ in 0..ALIASES_MAX {
+            if found.holds_for(&end) {
+                return Ok(());
+            }
+            let alias = self.signed(end.clone(), RecordType::CNAME).await?.canonical(&end);
+            let Some(next) = alias else { break };
+            end = wire(&next.name)?;
+        }
+        if self.is_unsigned(end).await? { Ok(()) } else { Err(Unanswered::Bogus) }
+    }
+
+    /// Is a name in a zone that is not signed?
+    async fn is_unsigned(&self, name: Name) -> Result<bool, Unanswered> {
+        if host_text(&name).rsplit('.').next().is_some_and(|last| RESERVED.contains(&last)) {
+            return Ok(true);
+        }
+        let mut owner = name;
+        while !owner.is_root() {
+            let servers = self.signed(owner.clone(), RecordType::NS).await?;
+            if servers.holds_for(&owner) {
+                return Ok(servers.security == Security::Insecure);
+            }
+            owner = owner.base_name();
+        }
+        Ok(false)
+    }
+
+    async fn mx_with_proof(&self, domain: String) -> Result<Signed<Mx>, Unanswered> {
+        let name = wire(&domain)?;
+        let found = self.signed(name.clone(), RecordType::MX).await?;
+        self.prove(&name, &found).await?;
+        Ok(found.map(|data| match data {
+            RData::MX(mx) => Some(Mx { preference: mx.preference, host: host_text(&mx.exchange) }),
+            _ => None,
+        }))
+    }
+
+    async fn host_with_proof(&self, host: String, ipv6: bool) -> Result<SignedHost, Unanswered> {
+        let name = wire(&host)?;
+        let unsigned = |records| SignedHost {
+            addresses: Signed { records, security: Security::Insecure },
+            canonical: None,
+        };
+        if let Some(mut known) = self.static_addresses(&name) {
+            known.retain(|address| address.is_ipv6() == ipv6);
+            return Ok(unsigned(known));
+        }
+        let kind = if ipv6 { RecordType::AAAA } else { RecordType::A };
+        let found = self.signed(name.clone(), kind).await?;
+        let canonical = found.canonical(&name);
+        Ok(SignedHost { addresses: found.map(RData::ip_addr), canonical })
+    }
+
+    async fn tlsa_with_proof(&self, owner: String) -> Result<Signed<Tlsa>, Unanswered> {
+        let name = wire(&owner)?;
+        let found = self.signed(name.clone(), RecordType::TLSA).await?;
+        self.prove(&name, &found).await?;
+        let mut signed = found.map(|data| match data {
+            RData::TLSA(tlsa) if tlsa.cert_data.len() <= DATA_MAX_BYTES => Some(Tlsa {
+                usage: tlsa.cert_usage.into(),
+                selector: tlsa.selector.into(),
+                matching: tlsa.matching.into(),
+                data: tlsa.cert_data.clone(),
+            }),
+            _ => None,
+        });
+        signed.records.sort();
+        signed.records.truncate(RECORDS_MAX);
+        Ok(signed)
+    }
+}
+
+impl Validate for SystemResolver {
+    fn signed_mx(&self, domain: String) -> BoxFuture<'_, Result<Signed<Mx>, Unanswered>> {
+        self.mx_with_proof(domain).boxed()
+    }
+
+    fn signed_host(
+        &self,
+        host: String,
+        ipv6: bool,
+    ) -> BoxFuture<'_, Result<SignedHost, Unanswered>> {
+        self.host_with_proof(host, ipv6).boxed()
+    }
+
+    fn signed_tlsa(&self, owner: String) -> BoxFuture<'_, Result<Signed<Tlsa>, Unanswered>> {
+        self.tlsa_with_proof(owner).boxed()
+    }
+}
+
+/// What a look-up gave.
+struct Found {
+    records: Vec<Record>,
+    kind: RecordType,
+    security: Security,
+    /// Of a denial without proof: the zones that need none, which is proved. The library takes any such
+    /// zone for a reason. But whoever is in the middle could name one of his own.
+    unsigned: Vec<Name>,
+}
+
+impl Found {
+    fn of(found: Lookup, kind: RecordType) -> Self {
+        let wanted = |record: &&Record| {
+            record.record_type() == kind || record.record_type() == RecordType::CNAME
+        };
+        let records: Vec<_> = found.answers().iter().filter(wanted).cloned().collect();
+        let security = weakest(&records);
+        Self { records, kind, security, unsigned: Vec::new() }
+    }
+
+    /// There is nothing, as these records say that come with it.
+    fn denied<'a>(security: Security, by: impl Iterator<Item = &'a Record>) -> Self {
+        let zone = |record: &Record| match (record.proof, record.record_type()) {
+            (Proof::Insecure, _) => Some(record.name.clone()),
+            // Its hashes are too costly to follow, or leave out what is not signed.
+            (Proof::Secure, RecordType::NSEC3) => Some(record.name.base_name()),
+            _ => None,
+        };
+        let unsigned = by.filter_map(zone).collect();
+        Self { records: Vec::new(), kind: RecordType::NULL, security, unsigned }
+    }
+
+    /// A denial is an answer, too, if it can be relied on.
+    fn none(error: NetError) -> Result<Self, Unanswered> {
+        match error {
+            NetError::Dns(NetDnsError::DnssecBogus) => Err(Unanswered::Bogus),
+            NetError::Dns(NetDnsError::Nsec { response, proof, .. }) => {
+                let by = response.authorities.iter();
+                match proof {
+                    Proof::Insecure => Ok(Self::denied(Security::Insecure, by)),
+                    Proof::Secure => Ok(Self::denied(Security::Secure, by)),
+                    Proof::Bogus | Proof::Indeterminate => Err(Unanswered::Bogus),
+                }
+            }
+            NetError::Dns(NetDnsError::NoRecordsFound(none))
+                if matches!(none.response_code, ResponseCode::NoError | ResponseCode::NXDomain) =>
+            {
+                let by = || none.authorities.iter().flat_map(|records| records.iter());
+                // Where there are any, the library has found that they say so.
+                let is_proof = |record: &Record| {
+                    record.proof == Proof::Secure
+                        && matches!(record.record_type(), RecordType::NSEC | RecordType::NSEC3)
+                };
+                let is_proved = by().any(is_proof);
+                let security = if is_proved { Security::Secure } else { Security::Insecure };
+                Ok(Self::denied(security, by()))
+            }
+            other => match super::error(other) {
+                DnsError::Temporary(text) => Err(Unanswered::Failed(text)),
+                DnsError::NoSuchDomain | DnsError::NoRecords => {
+                    Ok(Self::denied(Security::Insecure, std::iter::empty()))
+                }
+            },
+        }
+    }
+
+    fn has_records(&self) -> bool {
+        self.records.iter().any(|record| record.record_type() == self.kind)
+    }
+
+    /// Is there something, or a reason to believe that there is nothing at this name?
+    fn holds_for(&self, name: &Name) -> bool {
+        self.has_records()
+            || self.security == Security::Secure
+            || self.unsigned.iter().any(|zone| zone.zone_of(name))
+    }
+
+    fn map<T>(self, of: impl Fn(&RData) -> Option<T>) -> Signed<T> {
+        let wanted = self.records.iter().filter(|record| record.record_type() == self.kind);
+        let records = wanted.filter_map(|record| of(&record.data)).collect();
+        Signed { records, security: self.security }
+    }
+
+    /// Where the alias `host` leads, if it is one.
+    fn canonical(&self, host: &Name) -> Option<Canonical> {
+        let alias = |name: &Name| {
+            self.records.iter().find_map(|record| match &record.data {
+                RData::CNAME(target) if record.name == *name => Some((record, &target.0)),
+                _ => None,
+            })
+        };
+        let (record, mut name) = alias(host)?;
+        let first = weakest(std::slice::from_ref(record));
+        // As long as the list, so that a circle comes to an end.
+        for _ in 0..self.records.len() {
+            let Some((_, next)) = alias(name) else { break };
+            name = next;
+        }
+        Some(Canonical { name: host_text(name), first })
+    }
+}
+
+/// Are these the records of the name that was asked for, or of those that it is an alias of? The
+/// library asks of each record only whether its own zone is signed: whoever is in the middle could
+/// answer with those of a zone that is not.
+pub(super) fn is_answer(records: &[Record], name: &Name, kind: RecordType) -> bool {
+    let alias = |name: &Name| {
+        records.iter().find_map(|record| match &record.data {
+            RData::CNAME(target) if record.name == *name => Some(&target.0),
+            _ => None,
+        })
+    };
+    // No longer than the list, so that a circle comes to an end.
+    let names = std::iter::successors(Some(name), |&name| alias(name)).take(records.len() + 1);
+    let names: Vec<&Name> = names.collect();
+    let is_wanted = |record: &&Record| [kind, RecordType::CNAME].contains(&record.record_type());
+    let mut wanted = records.iter().filter(is_wanted);
+    wanted.all(|record| record.proof != Proof::Bogus && names.contains(&&record.name))
+}
+
+/// Nothing proves nothing.
+fn weakest(records: &[Record]) -> Security {
+    let secure = |record: &Record| record.proof == Proof::Secure;
+    if !records.is_empty() && records.iter().all(secure) {
+        Security::Secure
+    } else {
+        Security::Insecure
+    }
+}
+
+fn wire(name: &str) -> Result<Name, Unanswered> {
+    complete(name).map_err(|_| Unanswered::Failed(format!("{name} is no domain name")))
+}
+
+#[cfg(test)]
+mod tests {
+    use hickory_resolver::net::NoRecords;
+    use hickory_resolver::proto::op::Query;
+    use hickory_resolver::proto::rr::rdata::{CNAME, MX, SOA};
+
+    use super::*;
+
+    fn name(text: &str) -> Name {
+        Name::from_ascii(text).unwrap()
+    }
+
+    fn record(owner: &str, data: RData, proof: Proof) -> Record {
+        let mut record = Record::from_rdata(name(owner), 600, data);
+        record.proof = proof;
+        record
+    }
+
+    /// "There is nothing", with SOA records of these zones.
+    fn denial(zones: &[(&str, Proof)]) -> NetError {
+        let soa = SOA::new(name("ns.test."), name("root.test."), 1, 3600, 600, 86400, 600);
+        let authority =
+            |(zone, proof): &(&str, Proof)| record(zone, RData::SOA(soa.clone()), *proof);
+        let query = Query::query(name("_25._tcp.mx.d.test."), RecordType::TLSA);
+        let mut none = NoRecords::new(query, ResponseCode::NoError);
+        none.authorities = Some(zones.iter().map(authority).collect());
+        NetError::Dns(NetDnsError::NoRecordsFound(none))
+    }
+
+    #[test]
+    fn only_a_zone_above_a_name_can_say_that_no_proof_is_needed() {
+        let owner = name("_25._tcp.mx.d.test.");
+        for (zones, holds) in [
+            (&[("d.test.", Proof::Insecure)][..], true),
+            (&[("_tcp.mx.d.test.", Proof::Insecure)], true),
+            (&[("other.test.", Proof::Insecure)], false),
+            (&[("other.test.", Proof::Insecure), ("d.test.", Proof::Secure)], false),
+            (&[("d.test.", Proof::Bogus)], false),
+            (&[], false),
+        ] {
+            let found = Found::none(denial(zones)).expect("a denial");
+            assert_eq!(found.security, Security::Insecure, "{zones:?}");
+            assert_eq!(found.holds_for(&owner), holds, "{zones:?}");
+        }
+    }
+
+    #[test]
+    fn records_of_other_names_are_no_answer() {
+        let exchanger = |owner: &str, proof| {
+            record(owner, RData::MX(MX::new(10, name("mx.other.test."))), proof)
+        };
+        let alias = |owner: &str, target: &str| {
+            record(owner, RData::CNAME(CNAME(name(target))), Proof::Secure)
+        };
+        let (insecure, secure) = (Proof::Insecure, Proof::Secure);
+        let domain = name("d.test.");
+        for (records, expected) in [
+            (vec![exchanger("D.test.", secure)], true),
+            (vec![exchanger("other.test.", insecure)], false),
+            (vec![exchanger("d.test.", secure), exchanger("other.test.", insecure)], false),
+            (vec![exchanger("d.test.", Proof::Bogus)], false),
+            (vec![alias("d.test.", "e.test."), exchanger("e.test.", insecure)], true),
+            (vec![alias("d.test.", "e.test."), exchanger("other.test.", insecure)], false),
+            (vec![alias("d.test.", "e.test."), alias("e.test.", "d.test.")], true),
+            (vec![], true),
+        ] {
+            assert_eq!(is_answer(&records, &domain, RecordType::MX), expected, "{records:?}");
+        }
+    }
+}

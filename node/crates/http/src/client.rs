@@ -1,0 +1,267 @@
+//! One request to a web server over verified TLS: policies are fetched and reports handed in so.
+//!
+//! Follows no redirects, uses no proxy, and keeps no connection.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use convoy_base::clock::{Instant, monotonic};
+use convoy_dns::{DnsError, Resolve};
+use convoy_tls::cert::roots::Roots;
+use convoy_tls::suite::error_text;
+use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use hyper::header::{ACCEPT, CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
+use hyper::{Method, Request, Response};
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use rustls::ClientConfig;
+use rustls::crypto::aws_lc_rs;
+use rustls_pki_types::ServerName;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+/// A request with everything that belongs to it takes no longer (RFC 8461 3.3).
+const REQUEST_MAX: Duration = Duration::from_secs(60);
+/// Until the next address is tried.
+const CONNECT_MAX: Duration = Duration::from_secs(15);
+/// Addresses that are tried.
+const ADDRESSES: usize = 4;
+/// Authorities are read again after this time: systems replace them.
+const ROOTS_FOR: Duration = Duration::from_secs(3600);
+/// Most bytes of the answer's head.
+const HEAD_MAX: usize = 16 << 10;
+
+/// What is asked.
+#[derive(Clone, Debug)]
+pub struct Ask<'a> {
+    /// Name of the server; its certificate must be for it.
+    pub host: &'a str,
+    /// Its port.
+    pub port: u16,
+    /// Path and query.
+    pub path: &'a str,
+    /// What is handed in, with its type; none asks for the content.
+    pub body: Option<(&'static str, Bytes)>,
+    /// Most bytes of the answer.
+    pub most: usize,
+}
+
+/// What was answered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Answered {
+    /// Status code.
+    pub status: u16,
+    /// Media type in lower case, without parameters; empty when none was given.
+    pub media_type: String,
+    /// Content.
+    pub body: Bytes,
+}
+
+/// Why there is no answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum WebError {
+    /// The server's name has no address.
+    #[error("{0}: {1}")]
+    Name(String, DnsError),
+    /// There is no connection.
+    #[error("{0}")]
+    Failed(String),
+    /// The connection broke after the request: the server may have taken it.
+    #[error("{0}")]
+    Unanswered(String),
+    /// The certificate does not verify.
+    #[error("the web server's certificate does not verify: {0}")]
+    Certificate(String),
+    /// There is more than was expected.
+    #[error("the answer has more than {0} bytes")]
+    TooLarge(usize),
+    /// It took too long.
+    #[error("no answer within {} seconds", REQUEST_MAX.as_secs())]
+    Timeout,
+    /// The authorities cannot be read.
+    #[error("no authorities to verify web servers by: {0}")]
+    Authorities(String),
+}
+
+struct Known {
+    file: Option<PathBuf>,
+    at: Instant,
+    config: Arc<ClientConfig>,
+}
+
+/// Asks web servers.
+pub struct Web {
+    dns: Arc<dyn Resolve>,
+    known: Mutex<Option<Known>>,
+}
+
+impl std::fmt::Debug for Web {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Web").finish_non_exhaustive()
+    }
+}
+
+impl Web {
+    /// Finds servers by `dns`.
+    #[must_use]
+    pub fn new(dns: Arc<dyn Resolve>) -> Self {
+        Self { dns, known: Mutex::new(None) }
+    }
+
+    /// Asks once. `authorities` verify the server; none means the system's.
+    ///
+    /// # Errors
+    /// When there is no answer. One with a status of failure is an answer.
+    pub async fn ask(
+        &self,
+        ask: Ask<'_>,
+        authorities: Option<PathBuf>,
+    ) -> Result<Answered, WebError> {
+        let asking = async {
+            let config = self.config(authorities).await?;
+            let stream = self.connect(&ask, config).await?;
+            exchange(stream, &ask).await
+        };
+        tokio::time::timeout(REQUEST_MAX, asking).await.unwrap_or(Err(WebError::Timeout))
+    }
+
+    async fn config(&self, file: Option<PathBuf>) -> Result<Arc<ClientConfig>, WebError> {
+        if let Some(known) = &*self.known.lock()
+            && known.file == file
+            && monotonic().duration_since(known.at) < ROOTS_FOR
+        {
+            return Ok(Arc::clone(&known.config));
+        }
+        let wanted = file.clone();
+        let made = tokio::task::spawn_blocking(move || client_config(wanted)).await;
+        let config = made.unwrap_or_else(|error| Err(error.to_string()));
+        let config = config.map_err(WebError::Authorities)?;
+        let known = Known { file, at: monotonic(), config: Arc::clone(&config) };
+        *self.known.lock() = Some(known);
+        Ok(config)
+    }
+
+    async fn connect(
+        &self,
+        ask: &Ask<'_>,
+        config: Arc<ClientConfig>,
+    ) -> Result<TlsStream<TcpStream>, WebError> {
+        let name = ServerName::try_from(ask.host.to_owned())
+            .map_err(|_| WebError::Failed(format!("{} is no host name", ask.host)))?;
+        let found = self.dns.addresses(ask.host.to_owned()).await;
+        let addresses = found.map_err(|error| WebError::Name(ask.host.to_owned(), error))?;
+        let mut last = WebError::Name(ask.host.to_owned(), DnsError::NoRecords);
+        for address in addresses.into_iter().take(ADDRESSES) {
+            match tcp(address, ask.port).await {
+                Ok(stream) => {
+                    let connecting = TlsConnector::from(config).connect(name, stream);
+                    return connecting.await.map_err(|error| tls_error(&error));
+                }
+                Err(text) => last = WebError::Failed(text),
+            }
+        }
+        Err(last)
+    }
+}
+
+fn client_config(file: Option<PathBuf>) -> Result<Arc<ClientConfig>, String> {
+    let none = || "the system has none, and https-ca-file names no others".to_owned();
+    let roots = match file {
+        Some(file) => {
+            let roots = Roots::load(&file).map_err(|error| error.to_string())?;
+            if roots.store().is_empty() {
+                return Err(format!("{} holds no authority", file.display()));
+            }
+            roots
+        }
+        None => Roots::system().ok_or_else(none)?,
+    };
+    let provider = Arc::new(aws_lc_rs::default_provider());
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(|error| error.to_string())?
+        .with_root_certificates(Arc::clone(roots.store()))
+        .with_no_client_auth();
+    Ok(Arc::new(config))
+}
+
+async fn tcp(address: IpAddr, port: u16) -> Result<TcpStream, String> {
+    let to = SocketAddr::new(address, port);
+    match tokio::time::timeout(CONNECT_MAX, TcpStream::connect(to)).await {
+        Ok(Ok(stream)) => Ok(stream),
+        Ok(Err(error)) => Err(format!("cannot connect to {to}: {error}")),
+        Err(_) => Err(format!("cannot connect to {to}: time-out")),
+    }
+}
+
+fn tls_error(error: &std::io::Error) -> WebError {
+    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    match inner {
+        Some(rustls::Error::InvalidCertificate(why)) => {
+            WebError::Certificate(error_text::certificate(why))
+        }
+        Some(other) => {
+            let why = error_text::words(other);
+            WebError::Failed(format!("TLS with the web server failed: {why}"))
+        }
+        None => WebError::Failed(format!("the web server closed the connection: {error}")),
+    }
+}
+
+async fn exchange(stream: TlsStream<TcpStream>, ask: &Ask<'_>) -> Result<Answered, WebError> {
+    let failed = |error: hyper::Error| WebError::Failed(format!("HTTP failed: {error}"));
+    let mut builder = hyper::client::conn::http1::Builder::new();
+    builder.max_buf_size(HEAD_MAX);
+    let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(failed)?;
+    // Ends with this function, however it ends.
+    let mut driving = tokio::task::JoinSet::new();
+    driving.spawn(connection);
+    let unanswered = |error| WebError::Unanswered(format!("HTTP failed: {error}"));
+    let response = sender.send_request(request(ask)?).await.map_err(unanswered)?;
+    read(response, ask.most).await
+}
+
+fn request(ask: &Ask<'_>) -> Result<Request<Full<Bytes>>, WebError> {
+    let host = match ask.port {
+        443 => ask.host.to_owned(),
+        port => format!("{}:{port}", ask.host),
+    };
+    let method = if ask.body.is_some() { Method::POST } else { Method::GET };
+    let mut request = Request::builder()
+        .method(method)
+        .uri(ask.path)
+        .header(HOST, host)
+        .header(USER_AGENT, concat!("Convoy/", env!("CARGO_PKG_VERSION")))
+        .header(ACCEPT, "text/plain, */*;q=0.1")
+        .header(CONNECTION, "close");
+    let body = match &ask.body {
+        Some((kind, body)) => {
+            request = request.header(CONTENT_TYPE, *kind);
+            body.clone()
+        }
+        None => Bytes::new(),
+    };
+    request.body(Full::new(body)).map_err(|error| WebError::Failed(error.to_string()))
+}
+
+async fn read(
+    response: Response<hyper::body::Incoming>,
+    most: usize,
+) -> Result<Answered, WebError> {
+    let status = response.status().as_u16();
+    let kind = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let media_type = kind.unwrap_or_default().split(';').next().unwrap_or_default();
+    let media_type = media_type.trim().to_ascii_lowercase();
+    let body = Limited::new(response.into_body(), most).collect().await.map_err(|error| {
+        if error.is::<LengthLimitError>() {
+            WebError::TooLarge(most)
+        } else {
+            WebError::Unanswered(format!("the answer broke off: {error}"))
+        }
+    })?;
+    Ok(Answered { status, media_type, body: body.to_bytes() })
+}

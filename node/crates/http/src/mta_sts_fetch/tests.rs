@@ -1,0 +1,83 @@
+use std::sync::Arc;
+
+use convoy_tls::mta_sts::Mode;
+use convoy_tls::testing::web_server::{Names, WebServer};
+
+use super::*;
+
+const POLICY: &str = "version: STSv1\nmode: enforce\nmx: mx.good.test\nmax_age: 60\n";
+
+struct Trial {
+    server: WebServer,
+    web: Web,
+}
+
+impl Trial {
+    async fn new() -> Self {
+        let server = WebServer::start(&["mta-sts.good.test", "mta-sts.gone.test"]).await;
+        Self { server, web: Web::new(Arc::new(Names::default())) }
+    }
+
+    async fn fetch(&self, domain: &str) -> Result<Policy, FetchFault> {
+        let authorities = Some(self.server.authorities.clone());
+        fetch(&self.web, domain, "v1", self.server.port, authorities).await
+    }
+
+    /// The result type and a part of the text.
+    async fn fails(&self, domain: &str, result: ResultType, part: &str) {
+        let fault = self.fetch(domain).await.unwrap_err();
+        assert_eq!(fault.result, result, "{fault}");
+        assert!(fault.detail.contains(part), "{fault}");
+    }
+}
+
+#[tokio::test]
+async fn a_policy_is_fetched_with_one_request() {
+    let trial = Trial::new().await;
+    trial.server.answers("200 OK", "text/plain; charset=utf-8", POLICY);
+    let policy = trial.fetch("good.test").await.unwrap();
+    assert_eq!((policy.mode, policy.id.as_str()), (Mode::Enforce, "v1"));
+    let requests = trial.server.requests.lock();
+    let request = String::from_utf8_lossy(&requests[0]);
+    let port = trial.server.port;
+    assert!(request.starts_with("GET /.well-known/mta-sts.txt HTTP/1.1\r\n"), "{request}");
+    assert!(request.contains(&format!("host: mta-sts.good.test:{port}\r\n")), "{request}");
+    assert_eq!(requests.len(), 1);
+}
+
+#[tokio::test]
+async fn what_is_no_policy_is_refused_and_no_redirect_is_followed() {
+    use ResultType::{StsPolicyFetchError as Fetch, StsPolicyInvalid as Invalid};
+    let trial = Trial::new().await;
+    for status in ["301 Moved", "302 Found", "307 Temporary Redirect", "404 Not Found", "206 Part"]
+    {
+        trial.server.answers(status, "text/plain", POLICY);
+        trial.fails("good.test", Fetch, &status[..3]).await;
+    }
+    trial.server.answers("200 OK", "text/html", POLICY);
+    trial.fails("good.test", Invalid, "text/html").await;
+    trial.server.answers("200 OK", "text/plain", "version: STSv1\nmode: enforce\n");
+    trial.fails("good.test", Invalid, "max_age").await;
+    trial.server.answers("200 OK", "text/plain", &"x".repeat(POLICY_MAX_BYTES + 1));
+    trial.fails("good.test", Invalid, "65536").await;
+    *trial.server.answer.lock() = b"HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\n\
+        Content-Length: 900\r\n\r\nversion: STSv1\n"
+        .to_vec();
+    trial.fails("good.test", Fetch, "broke off").await;
+    trial.server.answer.lock().clear();
+    trial.fails("good.test", Fetch, "HTTP failed").await;
+    *trial.server.answer.lock() = b"220 mx.test ESMTP\r\n".to_vec();
+    trial.fails("good.test", Fetch, "HTTP failed").await;
+}
+
+#[tokio::test]
+async fn the_web_server_must_show_a_certificate_for_its_name() {
+    let trial = Trial::new().await;
+    trial.server.answers("200 OK", "text/plain", POLICY);
+    trial.fails("bad.test", ResultType::StsWebpkiInvalid, "certificate").await;
+    let other = WebServer::start(&["mta-sts.good.test"]).await;
+    let web = Web::new(Arc::new(Names::default()));
+    let fault = fetch(&web, "good.test", "v1", trial.server.port, Some(other.authorities.clone()));
+    assert_eq!(fault.await.unwrap_err().result, ResultType::StsWebpkiInvalid);
+    assert_eq!(trial.server.requests.lock().len(), 0);
+}

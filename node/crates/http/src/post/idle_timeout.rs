@@ -1,0 +1,78 @@
+//! A connection that tells when something was read or written last.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use convoy_base::clock::{Instant, monotonic};
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// The connection.
+pub(super) struct Watched<S> {
+    stream: S,
+    last: Arc<Mutex<Instant>>,
+}
+
+/// What is known of it elsewhere.
+pub(super) struct Progress(Arc<Mutex<Instant>>);
+
+impl<S> Watched<S> {
+    pub(super) fn new(stream: S) -> (Self, Progress) {
+        let last = Arc::new(Mutex::new(monotonic()));
+        (Self { stream, last: Arc::clone(&last) }, Progress(last))
+    }
+
+    fn note<T>(&self, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if result.is_ready() {
+            *self.last.lock() = monotonic();
+        }
+        result
+    }
+}
+
+impl Progress {
+    /// Resolves when nothing has moved for `patience`.
+    pub(super) async fn ends(&self, patience: Duration) {
+        loop {
+            let end = *self.0.lock() + patience;
+            if end <= monotonic() {
+                return;
+            }
+            tokio::time::sleep_until(end.into()).await;
+        }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let result = Pin::new(&mut self.stream).poll_read(context, buffer);
+        self.note(result)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let result = Pin::new(&mut self.stream).poll_write(context, bytes);
+        self.note(result)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // With nothing to flush it is always ready: that is no progress.
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}

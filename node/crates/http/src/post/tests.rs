@@ -1,0 +1,121 @@
+use std::io::Read as _;
+
+use convoy_config::Config;
+use convoy_tls::testing::web_server::{Names, WebServer};
+use flate2::read::GzDecoder;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+
+use super::*;
+
+/// The webhook of a configuration with these lines.
+fn webhook(url: &str, lines: &str) -> Endpoint {
+    let text = format!("<acct-file h.csv>\nhttp-webhook-url {url}\n{lines}\n</acct-file>\n");
+    let config = Config::from_text(&text).unwrap();
+    config.acct_files[0].webhook.clone().unwrap().endpoint
+}
+
+fn post() -> Post {
+    let body = "type,rcpt\r\nd,a@b\r\n".repeat(100).into();
+    Post { media_type: "text/csv", key: "key-1".to_owned(), body }
+}
+
+/// Head in lower case, and content.
+fn parts(request: &[u8]) -> (String, &[u8]) {
+    let end = request.windows(4).position(|window| window == b"\r\n\r\n").unwrap();
+    (String::from_utf8_lossy(&request[..end]).to_ascii_lowercase(), &request[end + 4..])
+}
+
+#[tokio::test]
+async fn what_is_posted_over_tls_arrives_as_configured() {
+    let server = WebServer::start(&["hook.test"]).await;
+    server.answers("202 Accepted", "text/plain", "thanks");
+    let directory = tempfile::tempdir().unwrap();
+    let headers = directory.path().join("headers");
+    std::fs::write(&headers, "Authorization: Bearer x\ncontent-type: text/plain\n").unwrap();
+    let (authorities, port) = (server.authorities.display(), server.port);
+    let url = format!("https://hook.test:{port}/in?key=1");
+    let posting = Posting::new(Arc::new(Names::default()));
+
+    let plain = webhook(&url, &format!("http-webhook-ca-file {authorities}"));
+    let reply = posting.post(&plain, post()).await.unwrap();
+    assert_eq!((reply.status, reply.text.as_str()), (202, "thanks"));
+    let lines = format!(
+        "http-webhook-ca-file {authorities}\nhttp-webhook-extra-headers {}\n\
+         http-webhook-transfer-encoding gzip",
+        headers.display()
+    );
+    server.answers("500 Error", "text/plain", &"x".repeat(2 * TEXT_MAX));
+    let reply = posting.post(&webhook(&url, &lines), post()).await.unwrap();
+    assert_eq!(reply.text, "x".repeat(TEXT_MAX), "the beginning of a long text is told");
+
+    let requests = server.requests.lock();
+    let (head, content) = parts(&requests[0]);
+    assert!(head.starts_with("post /in?key=1 http/1.1\r\n"), "{head}");
+    let host = format!("host: hook.test:{port}");
+    for line in [host.as_str(), "content-type: text/csv", "idempotency-key: key-1"] {
+        assert!(head.lines().any(|known| known == line), "{line} is not in {head}");
+    }
+    assert_eq!(content, &post().body[..]);
+    let (head, content) = parts(&requests[1]);
+    for line in ["authorization: bearer x", "content-type: text/plain", "content-encoding: gzip"] {
+        assert!(head.lines().any(|known| known == line), "{line} is not in {head}");
+    }
+    assert!(!head.contains("text/csv") && content.len() < 200, "{head}");
+    let mut text = Vec::new();
+    GzDecoder::new(content).read_to_end(&mut text).unwrap();
+    assert_eq!(text, post().body);
+}
+
+#[tokio::test]
+async fn a_server_that_cannot_prove_itself_gets_nothing() {
+    let server = WebServer::start(&["hook.test"]).await;
+    let authorities = server.authorities.display();
+    let other = WebServer::start(&["hook.test"]).await;
+    let posting = Posting::new(Arc::new(Names::default()));
+    for (host, port, why) in [
+        ("other.test", server.port, "the certificate is not for other.test but for hook.test"),
+        // Of an authority with the same name and another key.
+        ("hook.test", other.port, "signature cannot be verified"),
+        ("gone.test", server.port, "gone.test: "),
+    ] {
+        let url = format!("https://{host}:{port}/");
+        let to = webhook(&url, &format!("http-webhook-ca-file {authorities}"));
+        let said = posting.post(&to, post()).await.unwrap_err();
+        assert!(said.contains(why), "{said}");
+    }
+    assert!(server.requests.lock().is_empty() && other.requests.lock().is_empty());
+}
+
+/// Takes one request of any length byte by byte, and answers with `answer`, or never.
+async fn slow_server(answer: Option<&'static str>) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let mut text = Vec::new();
+        while !text.ends_with(b"a@b\r\n") {
+            text.push(stream.read_u8().await.unwrap());
+        }
+        match answer {
+            Some(answer) => stream.write_all(answer.as_bytes()).await.unwrap(),
+            None => std::future::pending().await,
+        }
+    });
+    port
+}
+
+#[tokio::test]
+async fn a_server_is_waited_for_while_something_moves() {
+    let posting = Posting::new(Arc::new(Names::default()));
+    let to = async |answer| {
+        let port = slow_server(answer).await;
+        webhook(&format!("http://127.0.0.1:{port}"), "http-webhook-io-timeout 1s")
+    };
+    let busy = "HTTP/1.1 503 Busy\r\nRetry-After: 120\r\nContent-Length: 0\r\n\r\n";
+    let reply = posting.post(&to(Some(busy)).await, post()).await.unwrap();
+    assert_eq!((reply.status, reply.retry_after), (503, Some(Duration::from_secs(120))));
+    assert_eq!(reply.phrase, "503 Service Unavailable");
+    let said = posting.post(&to(None).await, post()).await;
+    assert_eq!(said, Err("no answer within 1 s".to_owned()));
+}

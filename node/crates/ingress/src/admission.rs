@@ -1,0 +1,386 @@
+//! Who may come in and how much may be in memory: permits for connections and handshakes, and the
+//! bytes of messages that are received and not stored yet.
+//!
+//! Everything taken here is given back by dropping what stands for it.
+
+pub(crate) mod allocator_purge;
+pub(crate) mod fair_semaphore;
+pub(crate) mod memory;
+
+use std::collections::HashMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use convoy_base::clock::{Instant, monotonic};
+use convoy_base::descriptors::Lease;
+use convoy_config::settings::SourceGroup;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::time::{sleep, timeout_at};
+
+use self::fair_semaphore::Turns;
+use crate::metrics::Counters;
+
+/// TLS handshakes with clients at the same time: they cost the most processor time that a stranger
+/// can ask for.
+const MAX_HANDSHAKES: usize = 256;
+/// Those with one client, who may be a load balancer or a network behind one address.
+const MAX_HANDSHAKES_OF_CLIENT: usize = MAX_HANDSHAKES / 2;
+
+/// Texts of which so much has come wait for each other when memory is scarce.
+const LONG_BYTES: u64 = 128 << 10;
+/// So many of them go on then.
+const LANES: usize = 4;
+/// A text that is still being read after so long in a lane has a slow client.
+const SLOW: Duration = Duration::from_millis(500);
+/// Between two looks of one that waits at whether memory is still scarce.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// Under which address a client's limits are kept: whoever has one of IPv6 has all of its network.
+pub(crate) fn network_of(client: IpAddr) -> IpAddr {
+    match client {
+        IpAddr::V4(_) => client,
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+    }
+}
+
+/// The limits shared by all connections.
+pub(crate) struct Admission {
+    counters: Arc<Counters>,
+    grouped: Arc<Grouped>,
+    in_flight: Arc<InFlight>,
+    pub(crate) handshakes: Turns,
+}
+
+impl Admission {
+    pub(crate) fn new(counters: Arc<Counters>) -> Self {
+        Self {
+            counters,
+            grouped: Arc::default(),
+            in_flight: Arc::new(InFlight {
+                bytes: AtomicU64::new(0),
+                lanes: Arc::new(Semaphore::new(LANES)),
+                crowded: Notify::new(),
+            }),
+            handshakes: Turns::new(MAX_HANDSHAKES, MAX_HANDSHAKES_OF_CLIENT),
+        }
+    }
+
+    /// A place for one connection, unless `total_max` are open.
+    pub(crate) fn connection(&self, total_max: u32) -> Option<ConnectionPermit> {
+        let (counters, grouped) = (&self.counters, &self.grouped);
+        let permit = || ConnectionPermit {
+            counters: Arc::clone(counters),
+            grouped: Arc::clone(grouped),
+            group: None,
+            descriptor: Lease::default(),
+        };
+        self.counters.open_connection(u64::from(total_max)).then(permit)
+    }
+
+    /// An empty lease of message bytes.
+    pub(crate) fn lease(&self) -> ByteLease {
+        ByteLease { total: Arc::clone(&self.in_flight), held_bytes: 0, lane: Lane::Unasked }
+    }
+
+    /// Resolves when a long text is read while memory is scarce, or was since the last call.
+    pub(crate) async fn crowded(&self) {
+        self.in_flight.crowded.notified().await;
+    }
+
+    pub(crate) fn bytes_in_flight(&self) -> u64 {
+        self.in_flight.bytes.load(Ordering::Acquire)
+    }
+}
+
+/// Open connections by `<source-group>`; groups without any are not in it.
+#[derive(Default)]
+struct Grouped(Mutex<HashMap<String, u32>>);
+
+/// One open connection.
+pub(crate) struct ConnectionPermit {
+    counters: Arc<Counters>,
+    grouped: Arc<Grouped>,
+    group: Option<String>,
+    descriptor: Lease,
+}
+
+impl ConnectionPermit {
+    /// Keeps the lease of the connection's socket until the connection ends.
+    pub(crate) fn with(mut self, descriptor: Lease) -> Self {
+        self.descriptor = descriptor;
+        self
+    }
+
+    /// Counts the connection in the group of its source, if it has one. False when there is no room: in
+    /// the group, or beside what is kept free for others.
+    pub(crate) fn join(
+        &mut self,
+        groups: &HashMap<String, SourceGroup>,
+        own: Option<&str>,
+        total_max: u64,
+    ) -> bool {
+        let mut open = self.grouped.0.lock();
+        let all = self.counters.figures().connections;
+        if !has_room(groups, own, &open, all, total_max) {
+            self.counters.turn_away();
+            return false;
+        }
+        if let Some(own) = own {
+            *open.entry(own.to_owned()).or_default() += 1;
+            self.group = Some(own.to_owned());
+        }
+        true
+    }
+}
+
+/// May a connection of the group `own` stay, which is one of `all` that are open?
+fn has_room(
+    groups: &HashMap<String, SourceGroup>,
+    own: Option<&str>,
+    open: &HashMap<String, u32>,
+    all: u64,
+    total_max: u64,
+) -> bool {
+    let count = |name: &str| open.get(name).copied().unwrap_or_default();
+    let most = own.and_then(|own| groups.get(own)?.max_smtp_in);
+    let is_full = own.zip(most).is_some_and(|(own, most)| count(own) >= most);
+    let others = groups.iter().filter(|(name, _)| own != Some(name.as_str()));
+    let kept_free: u64 = others
+        .map(|(name, group)| u64::from(group.reserved_smtp_in.saturating_sub(count(name))))
+        .sum();
+    // Who takes what is kept free for his own group takes nothing from others.
+    let is_due = own.is_some_and(|own| {
+        groups.get(own).is_some_and(|group| count(own) < group.reserved_smtp_in)
+    });
+    !is_full && (is_due || all + kept_free <= total_max)
+}
+
+impl Drop for ConnectionPermit {
+    fn drop(&mut self) {
+        if let Some(group) = self.group.take() {
+            let mut open = self.grouped.0.lock();
+            let count = open.get(&group).copied().unwrap_or_default();
+            if count > 1 {
+                open.insert(group, count - 1);
+            } else {
+                open.remove(&group);
+            }
+        }
+        self.counters.close_connection();
+    }
+}
+
+/// Messages of all connections that are received and not stored yet.
+struct InFlight {
+    bytes: AtomicU64,
+    lanes: Arc<Semaphore>,
+    crowded: Notify,
+}
+
+/// The right of a long text to go on while memory is scarce.
+enum Lane {
+    Unasked,
+    /// It is waited for until then, however often.
+    Wanted(Instant),
+    Held {
+        _permit: OwnedSemaphorePermit,
+        since: Instant,
+    },
+}
+
+/// Message bytes that one connection or one submission has in memory.
+pub(crate) struct ByteLease {
+    total: Arc<InFlight>,
+    held_bytes: u64,
+    lane: Lane,
+}
+
+impl ByteLease {
+    pub(crate) const fn held_bytes(&self) -> u64 {
+        self.held_bytes
+    }
+
+    /// Makes the lease stand for `bytes`. False when more was asked for and the total would exceed
+    /// `max_total`: then it stands for what it stood for before.
+    pub(crate) fn resize(&mut self, bytes: u64, max_total: u64) -> bool {
+        if let Some(more) = bytes.checked_sub(self.held_bytes) {
+            let before = self.total.bytes.fetch_add(more, Ordering::AcqRel);
+            if more > 0 && before.saturating_add(more) > max_total {
+                self.total.bytes.fetch_sub(more, Ordering::AcqRel);
+                return false;
+            }
+        } else {
+            self.total.bytes.fetch_sub(self.held_bytes - bytes, Ordering::AcqRel);
+        }
+        self.held_bytes = bytes;
+        if bytes < LONG_BYTES {
+            self.lane = Lane::Unasked;
+        }
+        true
+    }
+
+    /// Waits until more of the text should be read. Many long ones that grow side by side would reach
+    /// `max_total` before any is complete, and be sent in vain. So from an eighth of it on only a few go on,
+    /// in the order in which they asked. Up to half of it, a slow one goes on without its lane. Beyond
+    /// that all lanes may be slow: after `patience` a text goes on anyway.
+    pub(crate) async fn give_way(&mut self, max_total: u64, patience: Duration) {
+        let InFlight { bytes, lanes, crowded } = &*self.total;
+        let is_scarce = || bytes.load(Ordering::Acquire) > max_total / 8;
+        if self.held_bytes < LONG_BYTES || !is_scarce() {
+            return;
+        }
+        crowded.notify_one();
+        let now = monotonic();
+        if matches!(self.lane, Lane::Held { since, .. } if now - since > SLOW)
+            && bytes.load(Ordering::Acquire) < max_total / 2
+        {
+            self.lane = Lane::Wanted(now);
+        }
+        let until = match self.lane {
+            Lane::Unasked => now + patience,
+            Lane::Wanted(until) if now < until => until,
+            Lane::Wanted(_) | Lane::Held { .. } => return,
+        };
+        self.lane = Lane::Wanted(until);
+        let relief = async {
+            while is_scarce() {
+                sleep(LOOK_EVERY).await;
+            }
+        };
+        tokio::select! {
+            Ok(_permit) = Arc::clone(lanes).acquire_owned() => {
+                self.lane = Lane::Held { _permit, since: monotonic() };
+            }
+            _ = timeout_at(until.into(), relief) => {}
+        }
+    }
+}
+
+impl Drop for ByteLease {
+    fn drop(&mut self) {
+        self.total.bytes.fetch_sub(self.held_bytes, Ordering::AcqRel);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+    const MAX: u64 = 16 * LONG_BYTES;
+
+    fn holding(admission: &Admission, bytes: u64) -> ByteLease {
+        let mut lease = admission.lease();
+        assert!(lease.resize(bytes, MAX));
+        lease
+    }
+
+    fn goes_on(lease: &mut ByteLease) -> bool {
+        lease.give_way(MAX, HOUR).now_or_never().is_some()
+    }
+
+    fn take_all_lanes(admission: &Admission) -> Vec<ByteLease> {
+        let mut all: Vec<_> = (0..LANES).map(|_| holding(admission, LONG_BYTES)).collect();
+        assert!(all.iter_mut().all(goes_on));
+        all
+    }
+
+    #[tokio::test]
+    async fn long_texts_go_on_by_turns_while_memory_is_scarce() {
+        let admission = Admission::new(Arc::default());
+        let mut ahead = take_all_lanes(&admission);
+        let mut next = holding(&admission, LONG_BYTES);
+        let mut waiting = pin!(next.give_way(MAX, HOUR));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        assert!(goes_on(&mut ahead[0]), "a lane is kept");
+        assert!(goes_on(&mut holding(&admission, LONG_BYTES - 1)), "short ones need none");
+        // Its client has given the message up.
+        ahead[0].resize(0, MAX);
+        assert!(!goes_on(&mut holding(&admission, LONG_BYTES)), "another one asked before");
+        assert!(waiting.now_or_never().is_some());
+    }
+
+    #[tokio::test]
+    async fn a_slow_text_leaves_its_lane_to_the_next_one_while_there_is_room() {
+        for (others_bytes, expected) in [(0, true), (MAX / 2, false)] {
+            let admission = Admission::new(Arc::default());
+            let mut ahead = take_all_lanes(&admission);
+            let _others = holding(&admission, others_bytes);
+            let Lane::Held { since, .. } = &mut ahead[0].lane else { panic!("it has no lane") };
+            *since -= 2 * SLOW;
+            assert!(goes_on(&mut ahead[0]));
+            assert_eq!(goes_on(&mut holding(&admission, LONG_BYTES)), expected, "{others_bytes}");
+            assert!(goes_on(&mut ahead[0]), "it does not wait again");
+        }
+    }
+
+    #[tokio::test]
+    async fn slow_clients_hold_a_text_up_once() {
+        let admission = Admission::new(Arc::default());
+        let _slow = take_all_lanes(&admission);
+        let mut next = holding(&admission, LONG_BYTES);
+        next.give_way(MAX, Duration::from_millis(1)).await;
+        assert!(goes_on(&mut next));
+    }
+
+    #[test]
+    fn a_permit_is_free_again_when_its_connection_ends() {
+        let counters = Arc::new(Counters::default());
+        let admission = Admission::new(Arc::clone(&counters));
+        let first = admission.connection(2).unwrap();
+        let _second = admission.connection(2).unwrap();
+        assert!(admission.connection(2).is_none());
+        drop(first);
+        assert!(admission.connection(2).is_some());
+        let figures = counters.figures();
+        assert_eq!((figures.connections, figures.top_connections), (1, 2));
+        assert_eq!((figures.accepted_connections, figures.refused_connections), (3, 1));
+    }
+
+    #[test]
+    fn groups_have_limits_and_places_that_nobody_else_gets() {
+        let group = |max_smtp_in, reserved_smtp_in| SourceGroup { max_smtp_in, reserved_smtp_in };
+        let groups = HashMap::from([
+            ("big".to_owned(), group(Some(2), 0)),
+            ("vip".to_owned(), group(None, 2)),
+        ]);
+        let admission = Admission::new(Arc::new(Counters::default()));
+        let enter = |own: Option<&str>| {
+            let mut permit = admission.connection(5)?;
+            permit.join(&groups, own, 5).then_some(permit)
+        };
+        let [one, _two] = [enter(Some("big")).unwrap(), enter(Some("big")).unwrap()];
+        assert!(enter(Some("big")).is_none(), "the group is full");
+        let stranger = enter(None).unwrap();
+        assert!(enter(None).is_none(), "the other two places are kept free");
+        let _vips = [enter(Some("vip")).unwrap(), enter(Some("vip")).unwrap()];
+        assert!(enter(Some("vip")).is_none(), "there is no place at all");
+        drop((one, stranger));
+        assert!(enter(Some("vip")).is_some() && enter(Some("big")).is_some());
+        let figures = admission.counters.figures();
+        assert_eq!((figures.accepted_connections, figures.refused_connections), (7, 3));
+    }
+
+    #[test]
+    fn bytes_are_counted_over_all_leases() {
+        let admission = Admission::new(Arc::new(Counters::default()));
+        let (mut one, mut other) = (admission.lease(), admission.lease());
+        assert!(one.resize(60, 100));
+        assert!(other.resize(40, 100));
+        assert!(!other.resize(41, 100));
+        assert!(!one.resize(61, 100));
+        assert_eq!(admission.bytes_in_flight(), 100);
+        assert!(one.resize(10, 100));
+        assert!(other.resize(90, 100));
+        drop(other);
+        assert_eq!(admission.bytes_in_flight(), 10);
+        assert!(one.resize(10, 5), "what is held already needs no room");
+    }
+}

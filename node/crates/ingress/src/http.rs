@@ -1,0 +1,425 @@
+//! `<transmissions-api>`: submission over HTTP/1.1, within TLS.
+//!
+//! Owns the connection and who may submit. A request goes the way of a message over SMTP: `200` means
+//! what `250` means, and a repetition is known by the same marks.
+
+mod mime_builder;
+mod request;
+mod response;
+mod transmission;
+
+use std::convert::Infallible;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use convoy_base::clock::{Timestamp, monotonic};
+use convoy_base::id::MessageId;
+use convoy_config::settings::{AddDate, Config, InboundChecks, SourceSettings};
+use convoy_message::received;
+use convoy_smtp::merge::Posting;
+use convoy_smtp::reply::Reply;
+use convoy_smtp::server::{Greeting, Tls};
+use convoy_state::model::SubmitError;
+use convoy_tls::connector::verify::Verdict;
+use convoy_tls::suite::openssl_names::Negotiated;
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+use hyper::header::{AUTHORIZATION, EXPECT, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
+use rustls::HandshakeKind;
+use rustls_pki_types::UnixTime;
+use tokio::net::TcpStream;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use tokio_rustls::server::TlsStream;
+use tracing::{error, info};
+
+use self::response::{Answer, Fault};
+use self::transmission::{Terms, Transmission};
+use crate::admission::ByteLease;
+use crate::context::{Phase, Shared, Submitted, Unconfirmed, refusal};
+use crate::policy::auth::FAILURE_DELAY;
+use crate::smtp::connection::Accepted;
+use crate::smtp::handshake;
+use crate::smtp::listener::ListenerState;
+use crate::submission::{Entrance, Passage};
+
+/// Where transmissions are posted.
+const PATH: &str = "/api/v1/transmissions";
+/// A request's head has to come within this time, and a connection idles no longer.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same for what follows the head.
+const BODY_TIMEOUT: Duration = Duration::from_secs(300);
+/// Most bytes of a request's head.
+const MAX_HEAD_BYTES: usize = 16 * 1024;
+/// Most bytes of a request.
+const MAX_BODY_BYTES: u64 = 64 * 1024 * 1024;
+/// What follows the head of a refused request is read for so long and so far, so that the answer is
+/// not lost by a reset.
+const LINGER: Duration = Duration::from_secs(1);
+const MAX_LINGER_BYTES: usize = 1024 * 1024;
+/// Bytes of a request that `log-data` shows.
+const MAX_LOGGED_BYTES: usize = 64 * 1024;
+
+/// One connection.
+struct Caller {
+    shared: Arc<Shared>,
+    /// As logs show it.
+    number: u64,
+    client: IpAddr,
+    local: IpAddr,
+    tls: Tls,
+    /// The last message, while the client may not have its answer.
+    last: Mutex<Option<Unheard>>,
+}
+
+/// A stored message whose client may not know it. Unless it turns out to know, the message is
+/// remembered for a repetition, wherever this is dropped.
+struct Unheard {
+    shared: Arc<Shared>,
+    known: Option<Unconfirmed>,
+}
+
+impl Unheard {
+    fn heard(mut self) {
+        if let Some(known) = self.known.take() {
+            self.shared.confirmed(known);
+        }
+    }
+}
+
+impl Drop for Unheard {
+    fn drop(&mut self) {
+        if let Some(lost) = self.known.take() {
+            self.shared.remember(lost);
+        }
+    }
+}
+
+/// Serves a client until the connection ends.
+pub(crate) async fn serve(shared: Arc<Shared>, accepted: Accepted) {
+    let Accepted { stream, peer, listener, place: _, permit } = accepted;
+    let Ok(stream) = TcpStream::from_std(stream) else { return };
+    // A socket that refuses this works, only more slowly.
+    let _ = stream.set_nodelay(true);
+    let Ok(local) = stream.local_addr() else { return };
+    let (number, client) = (shared.next_connection(), peer.ip().to_canonical());
+    if let Some((stream, tls)) = encrypted(&shared, &listener, (number, client), stream).await {
+        let (local, last) = (local.ip().to_canonical(), Mutex::default());
+        let caller = Caller { shared, number, client, local, tls, last };
+        converse(stream, Arc::new(caller)).await;
+    }
+    drop(permit);
+}
+
+/// Does the handshake. None when it fails, or the client shows a certificate that does not verify.
+async fn encrypted(
+    shared: &Shared,
+    listener: &ListenerState,
+    (number, client): (u64, IpAddr),
+    stream: TcpStream,
+) -> Option<(TlsStream<TcpStream>, Tls)> {
+    let setup = listener.tls.as_ref()?;
+    let logs = shared.config.load().api.log_tls;
+    let stream = match handshake::accept(shared, &setup.config, client, stream).await {
+        Ok(stream) => stream,
+        Err(failed) => {
+            if logs {
+                info!("({number}) tls:handshake failed: {failed}");
+            }
+            return None;
+        }
+    };
+    let (_, connection) = stream.get_ref();
+    let negotiated = Negotiated::of(connection)?;
+    let resumed = connection.handshake_kind() == Some(HandshakeKind::Resumed);
+    let now = Duration::from_millis(Timestamp::now().as_millis());
+    let presented = connection.peer_certificates();
+    let judged = setup.authorities.judge(presented, UnixTime::since_unix_epoch(now));
+    if logs {
+        info!("({number}) tls:{}", negotiated.summary());
+    }
+    if presented.is_some() && judged.verdict < Verdict::Trusted {
+        let why = judged.words.unwrap_or_default();
+        info!("({number}) closed: the client certificate is {why}");
+        return None;
+    }
+    let tls = Tls {
+        protocol: negotiated.info.protocol,
+        cipher: negotiated.info.cipher,
+        client_certificate: judged.words.map(str::to_owned),
+        certificate_user: None,
+    };
+    shared.counters.encrypted(&tls.protocol, &tls.cipher, resumed);
+    Some((stream, tls))
+}
+
+/// Answers requests until the client or the node has had enough.
+async fn converse(stream: TlsStream<TcpStream>, caller: Arc<Caller>) {
+    let mut phase = caller.shared.phase.clone();
+    let service = service_fn(move |request: Request<Incoming>| {
+        let caller = Arc::clone(&caller);
+        async move { Ok::<_, Infallible>(caller.answer(request).await) }
+    });
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIMEOUT)
+        .max_buf_size(MAX_HEAD_BYTES)
+        .serve_connection(TokioIo::new(stream), service);
+    let mut connection = pin!(connection);
+    // A client that speaks no HTTP, or is gone, is nobody's concern. Without a phase the node is gone.
+    tokio::select! {
+        _ = connection.as_mut() => return,
+        _ = phase.wait_for(|phase| *phase != Phase::Running) => {}
+    }
+    connection.as_mut().graceful_shutdown();
+    tokio::select! {
+        _ = connection => {}
+        _ = phase.wait_for(|phase| *phase == Phase::Ending) => {}
+    }
+}
+
+impl Caller {
+    async fn answer(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
+        // Whoever goes on has the last answer.
+        let last = self.last.lock().take();
+        if let Some(last) = last {
+            last.heard();
+        }
+        let config = self.shared.config.load_full();
+        let (head, mut body) = request.into_parts();
+        let answer = match self.respond(&config, &head, &mut body).await {
+            Ok(answer) => answer,
+            Err(refusal) => {
+                // Whoever asks first sends nothing after a refusal.
+                if !head.headers.contains_key(EXPECT) {
+                    let _ended = timeout(LINGER, pass_over(&mut body)).await;
+                }
+                refusal
+            }
+        };
+        if config.api.log_requests {
+            let (client, method, status) = (self.client, &head.method, answer.status.as_u16());
+            let path = visible(head.uri.path());
+            info!("({}) api: {client} {method} {path} {status}", self.number);
+        }
+        if config.api.log_data {
+            self.log("<<<", answer.text.as_bytes());
+        }
+        answer.response()
+    }
+
+    /// Either way it is an answer.
+    async fn respond(
+        &self,
+        config: &Arc<Config>,
+        head: &Parts,
+        body: &mut Incoming,
+    ) -> Result<Answer, Answer> {
+        let settings = source(config, self.client);
+        self.admit(config, &settings, head.headers.get(AUTHORIZATION)).await?;
+        let no = |status, message, description: &str| {
+            let code = StatusCode::as_u16(&status);
+            Answer::refused(status, &[Fault { message, description: description.into(), code }])
+        };
+        if head.uri.path() != PATH {
+            return Err(no(StatusCode::NOT_FOUND, "resource not found", PATH));
+        }
+        if head.method != Method::POST {
+            let text = "transmissions are posted";
+            return Err(no(StatusCode::METHOD_NOT_ALLOWED, "method not allowed", text));
+        }
+        if self.shared.conditions(config, &settings).overloaded {
+            return Err(Answer::refused_by(&refusal(&SubmitError::Busy)));
+        }
+        let mut lease = self.shared.admission.lease();
+        let reading = receive(config, body, &mut lease);
+        let late = |_| no(StatusCode::REQUEST_TIMEOUT, "timed out", "the request came too slowly");
+        let json = timeout(BODY_TIMEOUT, reading).await.map_err(late)??;
+        if config.api.log_data {
+            self.log(">>>", &json);
+        }
+        let transmission = self.read(config, settings, json).await?;
+        let Transmission { posting, accepted, rejected } = transmission;
+        // Where the message is longer than what was sent for it, the room stays what it was.
+        lease.resize(held_bytes(&posting), config.server.max_bytes_in_flight);
+        let id = self.submit(config, posting, lease).await;
+        let id = id.map_err(|reply| Answer::refused_by(&reply))?;
+        Ok(Answer::stored(id, accepted, &rejected))
+    }
+
+    /// Has the client a key? Whoever guesses has to wait, and is not heard after too many failures.
+    async fn admit(
+        &self,
+        config: &Config,
+        settings: &SourceSettings,
+        key: Option<&HeaderValue>,
+    ) -> Result<(), Answer> {
+        let (failures, rate) = (&self.shared.failures, settings.max_auth_failure_rate);
+        let is_locked = failures.locked(monotonic(), self.client, rate);
+        if !is_locked && key.is_some_and(|key| config.api.admits(key.as_bytes())) {
+            return Ok(());
+        }
+        if !is_locked {
+            failures.count(monotonic(), self.client, rate);
+        }
+        tokio::time::sleep(FAILURE_DELAY).await;
+        let description = "Authorization has to be an api-key of this server".to_owned();
+        let fault = Fault { message: "forbidden", description, code: 403 };
+        Err(Answer::refused(StatusCode::FORBIDDEN, &[fault]))
+    }
+
+    /// Makes messages of a request, on a thread that may take its time.
+    async fn read(
+        &self,
+        config: &Config,
+        settings: SourceSettings,
+        json: BytesMut,
+    ) -> Result<Transmission, Answer> {
+        // A text and the first message that is made of it have to find room together.
+        let most = config.server.max_bytes_in_flight / 2;
+        let terms = Terms {
+            max_bytes: settings.max_message_size_bytes.map_or(most, |own| own.min(most)),
+            settings: Arc::new(settings),
+            // A client that has no name calls itself so (RFC 5321 4.1.4).
+            greeting: Greeting {
+                name: format!("[{}]", received::literal(self.client)),
+                esmtp: true,
+            },
+            tls: self.tls.clone(),
+        };
+        let read = spawn_blocking(move || terms.read(json)).await.map_err(|failed| {
+            error!("({}) a request could not be read: {failed}", self.number);
+            let description = "see the log of the server".to_owned();
+            let fault = Fault { message: "internal error", description, code: 500 };
+            Answer::refused(StatusCode::INTERNAL_SERVER_ERROR, &[fault])
+        })?;
+        read.map_err(|faults| Answer::refused(StatusCode::BAD_REQUEST, &faults))
+    }
+
+    /// Stores the messages. That goes on when the client hangs up.
+    async fn submit(
+        &self,
+        config: &Arc<Config>,
+        posting: Posting,
+        lease: ByteLease,
+    ) -> Result<MessageId, Reply> {
+        let (shared, config) = (Arc::clone(&self.shared), Arc::clone(config));
+        let passage = Passage { entrance: Entrance::Api, client: self.client, local: self.local };
+        let storing = actix_rt::spawn(async move {
+            let submitted = match posting {
+                Posting::Whole(one) => shared.submit(&config, passage, *one, lease, None).await,
+                Posting::Each(batch) => {
+                    shared.submit_merge(&config, passage, &batch, &lease, None).await
+                }
+            };
+            match submitted {
+                Submitted::Stored { id, unconfirmed } => {
+                    Ok((id, Unheard { shared, known: unconfirmed }))
+                }
+                Submitted::Refused(reply) => Err(reply),
+            }
+        });
+        let (id, unheard) = storing.await.map_err(|failed| {
+            error!("({}) storing a message ended abnormally: {failed}", self.number);
+            refusal(&SubmitError::Unknown)
+        })??;
+        // The client is still there, so the answer will arrive as far as can be seen. What has no
+        // Message-ID and is sent again after that is another message.
+        if unheard.known.is_some_and(|known| !known.is_named) {
+            unheard.heard();
+        } else {
+            *self.last.lock() = Some(unheard);
+        }
+        Ok(id)
+    }
+
+    fn log(&self, direction: &str, text: &[u8]) {
+        let shown = &text[..text.len().min(MAX_LOGGED_BYTES)];
+        for line in String::from_utf8_lossy(shown).lines() {
+            info!("({}) {direction} {}", self.number, visible(line));
+        }
+    }
+}
+
+/// Takes what follows the head, as far as there is room.
+async fn receive(
+    config: &Config,
+    body: &mut Incoming,
+    lease: &mut ByteLease,
+) -> Result<BytesMut, Answer> {
+    let most = config.server.max_bytes_in_flight;
+    // It is there twice for a while: as JSON and as a message, or as a text and what is made of it.
+    let longest = (most / 2).min(MAX_BODY_BYTES);
+    let mut json = BytesMut::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| {
+            Answer::refused(StatusCode::BAD_REQUEST, &[Fault::invalid(error.to_string())])
+        })?;
+        // What is no data is a trailer, and says nothing here.
+        let Ok(piece) = frame.into_data() else { continue };
+        let length = (json.len() + piece.len()) as u64;
+        if length > longest {
+            let description = format!("a request has at most {longest} bytes");
+            let fault = Fault { message: "request too big", description, code: 413 };
+            return Err(Answer::refused(StatusCode::PAYLOAD_TOO_LARGE, &[fault]));
+        }
+        if !lease.resize(2 * length, most) {
+            return Err(Answer::refused_by(&refusal(&SubmitError::Busy)));
+        }
+        json.extend_from_slice(&piece);
+    }
+    Ok(json)
+}
+
+/// Reads what nobody wants to know.
+async fn pass_over(body: &mut Incoming) {
+    let mut passed_bytes = 0;
+    while let Some(Ok(frame)) = body.frame().await {
+        passed_bytes += frame.data_ref().map_or(0, Bytes::len);
+        if passed_bytes > MAX_LINGER_BYTES {
+            return;
+        }
+    }
+}
+
+/// Bytes of text that wait to be stored.
+fn held_bytes(posting: &Posting) -> u64 {
+    let bytes = match posting {
+        Posting::Whole(one) => one.body.len(),
+        Posting::Each(batch) => batch.parts.values().map(Bytes::len).sum(),
+    };
+    bytes as u64
+}
+
+fn visible(text: &str) -> String {
+    text.replace(char::is_control, "?")
+}
+
+/// What holds for mail that is submitted with a key. A message of this kind is complete: what others
+/// may leave out is added.
+fn source(config: &Config, client: IpAddr) -> SourceSettings {
+    let settings = SourceSettings::clone(&config.api_source(client));
+    SourceSettings {
+        add_date_header: match settings.add_date_header {
+            AddDate::No | AddDate::Yes => AddDate::Yes,
+            AddDate::Override => AddDate::Override,
+        },
+        add_message_id_header: true,
+        // The key says who sends.
+        always_allow_relaying: true,
+        checks: InboundChecks::default(),
+        ..settings
+    }
+}
+
+#[cfg(test)]
+mod tests;

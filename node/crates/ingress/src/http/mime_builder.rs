@@ -1,0 +1,152 @@
+//! The text of a message that comes in pieces: sender, subject, plain text, HTML, files.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use convoy_mailauth::dkim::is_field_name;
+use mail_builder::headers::address::Address;
+use mail_builder::headers::content_type::ContentType;
+use mail_builder::headers::raw::Raw;
+use mail_builder::headers::text::Text;
+use mail_builder::headers::{Header, HeaderType};
+use mail_builder::mime::MimePart;
+
+use super::request::{Content, File, Mailbox};
+use super::response::Fault;
+
+/// Fields that come of other pieces, or would show who must not be seen.
+const OWN_FIELDS: [&str; 9] = [
+    "from",
+    "to",
+    "subject",
+    "reply-to",
+    "bcc",
+    "resent-bcc",
+    "mime-version",
+    "content-type",
+    "content-transfer-encoding",
+];
+/// Fields in which a text beyond ASCII could not be told from the addresses around it.
+const ADDRESS_FIELDS: [&str; 2] = ["cc", "sender"];
+/// Octets of a line without its end (RFC 5322 2.1.1).
+const MAX_LINE_BYTES: usize = 998;
+/// Octets of a line in base64 (RFC 2045 6.8).
+const ENCODED_LINE_BYTES: usize = 76;
+
+/// Makes the text but for the field `To`, which is not the same for everybody. `seed` goes into the
+/// boundaries: the same request gives the same text, by which a repetition is known.
+pub(super) fn text(content: &Content, seed: &str) -> Result<Vec<u8>, Fault> {
+    let from = content.from.as_ref().ok_or_else(|| Fault::missing("content.from"))?;
+    let subject = content.subject.as_deref().ok_or_else(|| Fault::missing("content.subject"))?;
+    let mut text = Vec::new();
+    put(&mut text, "From", &address("content.from", from)?);
+    put(&mut text, "Subject", &value(one_line("content.subject", subject)?));
+    if let Some(to) = &content.reply_to {
+        put(&mut text, "Reply-To", &address("content.reply_to", &Mailbox::of(to))?);
+    }
+    for (name, line) in &content.headers {
+        let what = format!("content.headers.{name}");
+        let has_name = |names: &[&str]| names.iter().any(|own| own.eq_ignore_ascii_case(name));
+        if !is_field_name(name) || has_name(&OWN_FIELDS) {
+            return Err(Fault::invalid(format!("{what} cannot be given here")));
+        }
+        if has_name(&ADDRESS_FIELDS) && !line.is_ascii() {
+            return Err(Fault::invalid(format!("{what} must be ASCII (RFC 2047 encodes names)")));
+        }
+        put(&mut text, name, &value(one_line(&what, line)?));
+    }
+    text.extend_from_slice(b"MIME-Version: 1.0\r\n");
+    body(content, seed)?.write_part(&mut text);
+    // Lines of bodies are encoded before they get so long; a word in a field cannot be folded.
+    if text.split(|byte| *byte == b'\n').any(|line| line.len() > MAX_LINE_BYTES + "\r".len()) {
+        return Err(Fault::invalid(format!("a field has a word of over {MAX_LINE_BYTES} bytes")));
+    }
+    Ok(text)
+}
+
+/// The field `To` of a recipient, without its name and its last line end.
+pub(super) fn to_field(receiver: &Mailbox) -> Result<String, Fault> {
+    let what = "recipients[].address";
+    let shown = receiver.header_to.as_deref().map(Mailbox::of);
+    let address = address(what, shown.as_ref().unwrap_or(receiver))?;
+    let mut field = Vec::new();
+    address.write_header(&mut field, "To: ".len());
+    let field = String::from_utf8_lossy(&field);
+    Ok(field.strip_suffix("\r\n").unwrap_or(&field).to_owned())
+}
+
+fn put(text: &mut Vec<u8>, name: &str, value: &impl Header) {
+    text.extend_from_slice(name.as_bytes());
+    text.extend_from_slice(b": ");
+    value.write_header(text, name.len() + ": ".len());
+}
+
+/// ASCII stands as it is: what is structured would be lost in encoded words.
+fn value(line: &str) -> HeaderType<'_> {
+    if line.is_ascii() { Raw::new(line).into() } else { Text::new(line).into() }
+}
+
+fn address<'a>(what: &str, mailbox: &'a Mailbox) -> Result<Address<'a>, Fault> {
+    let email = convoy_message::address::Address::parse(&mailbox.email)
+        .map_err(|error| Fault::invalid(format!("{what}: {error}")))?;
+    let name = mailbox.name.as_deref().map(|name| one_line(what, name)).transpose()?;
+    Ok(Address::new_address(name, email.standard().into_owned()))
+}
+
+/// Nothing may leave its field.
+fn one_line<'a>(what: &str, text: &'a str) -> Result<&'a str, Fault> {
+    if text.chars().any(|c| c.is_control() && c != '\t') {
+        return Err(Fault::invalid(format!("{what} has a line end or another control character")));
+    }
+    Ok(text)
+}
+
+fn body<'a>(content: &'a Content, seed: &str) -> Result<MimePart<'a>, Fault> {
+    let plain = content.text.as_deref().map(|text| MimePart::new("text/plain", text));
+    let mut html = content.html.as_deref().map(|html| MimePart::new("text/html", html));
+    if !content.inline_images.is_empty() {
+        let text = html.take().ok_or_else(|| Fault::missing("content.html with inline_images"))?;
+        let mut parts = vec![text];
+        for image in &content.inline_images {
+            let what = "content.inline_images[].name";
+            let name = one_line(what, &image.name)?;
+            if !name.is_ascii() || name.contains(['<', '>']) {
+                return Err(Fault::invalid(format!("{what} must be ASCII without < and >")));
+            }
+            parts.push(file("content.inline_images[]", image)?.inline().cid(name));
+        }
+        html = Some(multipart("multipart/related", seed, parts));
+    }
+    let readable = match (plain, html) {
+        (Some(plain), Some(html)) => multipart("multipart/alternative", seed, vec![plain, html]),
+        (Some(only), None) | (None, Some(only)) => only,
+        (None, None) => return Err(Fault::missing("content.text or content.html")),
+    };
+    if content.attachments.is_empty() {
+        return Ok(readable);
+    }
+    let mut parts = vec![readable];
+    for attached in &content.attachments {
+        parts.push(file("content.attachments[]", attached)?.attachment(attached.name.as_str()));
+    }
+    Ok(multipart("multipart/mixed", seed, parts))
+}
+
+/// A file arrives as it was, text included: its line ends are its own.
+fn file<'a>(what: &str, file: &'a File) -> Result<MimePart<'a>, Fault> {
+    if let Err(error) = STANDARD.decode(&file.data) {
+        return Err(Fault::invalid(format!("{what}.data: {error}")));
+    }
+    let kind = one_line(&format!("{what}.type"), &file.kind)?;
+    if !kind.is_ascii() || !kind.contains('/') {
+        return Err(Fault::invalid(format!("{what}.type is no media type")));
+    }
+    let lines: Vec<&[u8]> = file.data.as_bytes().chunks(ENCODED_LINE_BYTES).collect();
+    Ok(MimePart::new(kind, lines.join(b"\r\n".as_slice())).transfer_encoding("base64"))
+}
+
+/// The boundary is that of the kind: within each other, parts of two kinds have different ones.
+fn multipart<'a>(kind: &'static str, seed: &str, parts: Vec<MimePart<'a>>) -> MimePart<'a> {
+    let (_, word) = kind.split_once('/').unwrap_or_default();
+    let kind = ContentType::new(kind).attribute("boundary", format!("{seed}_{word}"));
+    MimePart::new(kind, parts)
+}

@@ -1,0 +1,235 @@
+//! Requests as programs write them, and the messages that come of them.
+
+use convoy_smtp::merge;
+use convoy_smtp::server::{HEADROOM_BYTES, Incoming as Letter};
+
+use super::*;
+
+/// Reads a request under these lines of `<source {transmissions-api}>`.
+fn read(lines: &str, json: &str) -> Result<Transmission, Vec<Fault>> {
+    let text = format!("host-name mx.example\n<source {{transmissions-api}}>\n{lines}</source>\n");
+    let config = Config::from_text(&text).unwrap();
+    let (protocol, cipher) = ("TLSv1.3".to_owned(), "C".to_owned());
+    let terms = Terms {
+        settings: Arc::new(source(&config, IpAddr::from([192, 0, 2, 1]))),
+        greeting: Greeting { name: "[192.0.2.1]".to_owned(), esmtp: true },
+        tls: Tls { protocol, cipher, client_certificate: None, certificate_user: None },
+        max_bytes: 10_000,
+    };
+    terms.read(json.as_bytes())
+}
+
+/// Sender, recipients and text of each message.
+fn messages(posting: &Posting) -> Vec<(String, Vec<String>, String)> {
+    let shown = |letter: &Letter| {
+        let recipients = letter.recipients.iter().map(|rcpt| rcpt.address.to_string()).collect();
+        let text = String::from_utf8(letter.body[HEADROOM_BYTES..].to_vec()).unwrap();
+        (letter.mail.path.to_string(), recipients, text)
+    };
+    match posting {
+        Posting::Whole(letter) => vec![shown(letter)],
+        Posting::Each(batch) => {
+            let terms = merge::Terms { date: String::new(), expands_undefined: false };
+            let message = |one| shown(&batch.message(one, &terms, 0));
+            batch.recipients.iter().map(message).collect()
+        }
+    }
+}
+
+fn sent(lines: &str, json: &str) -> Vec<(String, Vec<String>, String)> {
+    messages(&read(lines, json).unwrap().posting)
+}
+
+#[test]
+fn a_whole_text_is_one_message_for_all() {
+    let json = r#"{"recipients": [{"address": "a@x.example"}, {"address": {"email": "b@y.example"}}],
+        "return_path": "s@z.example", "campaign_id": "spring", "options": {"smtputf8": false},
+        "content": {"email_rfc822": "Subject: x\n\nhello [name]"}}"#;
+    let transmission = read("", json).unwrap();
+    let recipients = vec!["a@x.example".to_owned(), "b@y.example".to_owned()];
+    let text = "Subject: x\r\n\r\nhello [name]\r\n".to_owned();
+    let expected = [("s@z.example".to_owned(), recipients, text)];
+    assert_eq!(messages(&transmission.posting), expected);
+    let Posting::Whole(letter) = &transmission.posting else { panic!("one for each") };
+    assert_eq!(letter.choices.job.as_deref(), Some("spring"));
+    assert_eq!((transmission.accepted, transmission.rejected.len()), (2, 0));
+}
+
+#[test]
+fn recipients_have_return_paths_of_their_own() {
+    let json = r#"{"recipients": [{"address": "a@x.example", "return_path": "one@z.example"},
+        {"address": "b@x.example"}], "return_path": "s@z.example",
+        "content": {"email_rfc822": "Subject: [x]\n\n"}}"#;
+    let senders = |lines| sent(lines, json).into_iter().map(|(from, ..)| from).collect::<Vec<_>>();
+    assert_eq!(senders(""), ["one@z.example", "s@z.example"]);
+    assert_eq!(senders("verp-default yes\n"), ["one@z.example", "s-b=x.example@z.example"]);
+    assert!(sent("", json).iter().all(|(.., text)| text == "Subject: [x]\r\n\r\n"));
+}
+
+/// Two recipients, all kinds of pieces.
+const PIECES: &str = r#"{
+    "recipients": [{"address": "a@x.example"}, {"address": {"email": "b@x.example", "name": "Bob"}}],
+    "content": {"from": "Ann <ann@z.example>", "subject": "[sale] für alle", "reply_to": "r@z.example",
+        "text": "Dear [to],\nhello", "html": "<p>Dear [name]</p><img src=\"cid:logo\">",
+        "headers": {"Message-ID": "<1@z.example>", "X-Tag": "t"},
+        "inline_images": [{"name": "logo", "type": "image/png", "data": "AAEC"}],
+        "attachments": [{"name": "a.txt", "type": "text/plain", "data": "aGVsbG8K"}]}}"#;
+
+#[test]
+fn each_recipient_of_pieces_sees_its_own_address_alone() {
+    let messages = sent("", PIECES);
+    assert_eq!(messages.len(), 2);
+    for (own, other, (from, to, text)) in [
+        ("<a@x.example>", "<b@x.example>", &messages[0]),
+        ("<b@x.example>", "<a@x.example>", &messages[1]),
+    ] {
+        assert_eq!((from.as_str(), to.len()), ("ann@z.example", 1));
+        assert!(text.starts_with("To: ") && text.contains(own) && !text.contains(other), "{text}");
+        for part in [
+            "<ann@z.example>\r\n",
+            "\r\nSubject: =?utf-8?",
+            "\r\nReply-To: <r@z.example>\r\n",
+            "\r\nMessage-ID: <1@z.example>\r\n",
+            "\r\nX-Tag: t\r\n",
+            "\r\nMIME-Version: 1.0\r\nContent-Type: multipart/mixed;",
+            "Content-Type: multipart/alternative;",
+            "Content-Type: multipart/related;",
+            "Content-ID: <logo>\r\n",
+            "Content-Transfer-Encoding: base64\r\n",
+            "\r\n\r\nAAEC\r\n",
+            "\r\n\r\naGVsbG8K\r\n",
+            "Dear [to],\r\nhello",
+            "<p>Dear [name]</p>",
+            "filename=\"a.txt\"",
+        ] {
+            assert!(text.contains(part), "{part:?} is not in {text}");
+        }
+    }
+    assert_eq!(messages, sent("", PIECES), "a repetition could not be known");
+}
+
+#[test]
+fn recipients_that_cannot_be_read_are_left_out() {
+    let json = |recipients| {
+        format!(
+            r#"{{"recipients": [{recipients}], "return_path": "s@z.example",
+                "content": {{"email_rfc822": "A: b\n\n"}}}}"#
+        )
+    };
+    let transmission = read("", &json(r#"{"address": "a@"}, {"address": "b@x.example"}"#)).unwrap();
+    assert_eq!((transmission.accepted, transmission.rejected.len()), (1, 1));
+    assert_eq!(messages(&transmission.posting)[0].1, ["b@x.example"]);
+    for nobody in ["", r#"{"address": "a@"}"#] {
+        let faults = read("", &json(nobody)).unwrap_err();
+        assert_eq!(faults[0].code, 1400, "{faults:?}");
+    }
+    let faults = read("", &json(r#""a@x.example""#)).unwrap_err();
+    assert!(faults[0].description.contains("expected an object with `address`"), "{faults:?}");
+}
+
+#[test]
+fn what_would_have_to_act_is_refused_by_name() {
+    let whole = r#""email_rfc822": "A: b\n\n""#;
+    let made = r#""from": "a@z.example", "subject": "x", "text": "y""#;
+    for (outside, content, named) in [
+        (r#""metadata": {},"#, whole, "`metadata`"),
+        (r#""options": {"start_time": "now"},"#, whole, "`start_time`"),
+        (r#""options": {"click_tracking": true},"#, whole, "click_tracking"),
+        (r#""options": {"ip_pool": "p"},"#, whole, "process-x-virtual-mta"),
+        ("", whole, "return_path"),
+        ("", r#""template_id": "t""#, "`template_id`"),
+        ("", r#""from": "a@z.example", "subject": "x""#, "content.text or content.html"),
+        (
+            "",
+            r#""from": "a@z.example", "subject": "x\r\nBcc: b@x.example", "text": "y""#,
+            "subject",
+        ),
+        ("", &format!(r#"{made}, {whole}"#), "email_rfc822"),
+        ("", &format!(r#"{made}, "headers": {{"Bcc": "b@x.example"}}"#), "headers.Bcc"),
+        ("", &format!(r#"{made}, "headers": {{"A: b\r\nC": "d"}}"#), "headers.A"),
+        ("", &format!(r#"{made}, "headers": {{"A": "{}"}}"#, "x".repeat(999)), "over 998 bytes"),
+        (
+            "",
+            &format!(r#"{made}, "attachments": [{{"name": "n", "type": "a/b", "data": "?"}}]"#),
+            "attachments[].data",
+        ),
+        ("", &format!(r#"{made}, "html": "{}""#, "x".repeat(10_000)), "more than 10000 bytes"),
+    ] {
+        let recipients = r#"[{"address": "a@x.example"}]"#;
+        let json = format!(r#"{{{outside} "recipients": {recipients}, "content": {{{content}}}}}"#);
+        let faults = read("", &json).unwrap_err();
+        assert!(faults[0].description.contains(named), "{named}: {faults:?}");
+    }
+}
+
+#[test]
+fn a_source_may_let_clients_choose_a_virtual_mta() {
+    let json = r#"{"recipients": [{"address": "a@x.example"}], "options": {"ip_pool": "fast"},
+        "content": {"from": "a@z.example", "subject": "x", "text": "y"}}"#;
+    let transmission = read("process-x-virtual-mta yes\n", json).unwrap();
+    let Posting::Each(batch) = transmission.posting else { panic!("without Message-ID") };
+    let terms = merge::Terms { date: String::new(), expands_undefined: false };
+    let letter = batch.message(&batch.recipients[0], &terms, 0);
+    assert_eq!(letter.choices.vmta.as_deref(), Some("fast"));
+}
+
+#[test]
+fn answers_have_the_form_of_sparkposts() {
+    let id = MessageId(7);
+    let fault = Fault::missing("x");
+    let stored = Answer::stored(id, 2, std::slice::from_ref(&fault));
+    let value: serde_json::Value = serde_json::from_str(&stored.text).unwrap();
+    let results = &value["results"];
+    assert_eq!(results["total_accepted_recipients"], 2);
+    assert_eq!(results["id"], id.to_string());
+    assert_eq!(results["rcpt_to_errors"][0]["code"], "1400");
+    let refused = Answer::refused_by(&Reply::new(452, 3, 1, "full"));
+    assert_eq!(refused.status, StatusCode::SERVICE_UNAVAILABLE);
+    let expected = r#"{"errors":[{"code":"452","description":"452 4.3.1 full","message":"not accepted now"}]}"#;
+    assert_eq!(refused.text, expected);
+}
+
+#[test]
+fn a_list_is_not_read_on_when_it_is_too_long() {
+    let one = r#"{"address": "a@x.example"}"#;
+    let many = vec![one; request::MAX_ITEMS + 1].join(",");
+    let json = format!(r#"{{"recipients": [{many}], "content": {{"email_rfc822": "A: b\n\n"}}}}"#);
+    let faults = read("", &json).unwrap_err();
+    assert!(faults[0].description.contains("a list of at most 10000"), "{faults:?}");
+}
+
+#[test]
+fn addresses_in_the_header_may_need_smtputf8() {
+    for (reply_to, needed) in
+        [("r@z.example", false), ("Jürgen <r@z.example>", false), ("ü@z.example", true)]
+    {
+        let json = format!(
+            r#"{{"recipients": [{{"address": "a@x.example"}}], "content": {{"from": "a@z.example",
+                "subject": "ü", "text": "ü", "reply_to": "{reply_to}"}}}}"#
+        );
+        let posting = read("allow-smtputf8 yes\n", &json).unwrap().posting;
+        let Posting::Each(batch) = posting else { panic!("without Message-ID") };
+        assert_eq!(batch.mail.smtputf8, needed, "{reply_to}");
+    }
+}
+
+#[test]
+fn dots_out_of_place_get_quotes_in_the_header() {
+    let json = r#"{"recipients": [{"address": "a..b@x.example"}],
+        "content": {"from": "s@z.example", "subject": "x", "text": "x"}}"#;
+    let (_, recipients, text) = sent("", json).remove(0);
+    assert_eq!(recipients, ["a..b@x.example"]);
+    assert!(text.starts_with("To: <\"a..b\"@x.example>\r\n"), "{text}");
+}
+
+#[test]
+fn a_recipient_that_is_too_long_for_the_return_path_is_left_out_of_it() {
+    let long = format!("{}@x.example", "x".repeat(240));
+    let json = format!(
+        r#"{{"recipients": [{{"address": "{long}"}}, {{"address": "b@x.example"}}],
+            "return_path": "s@z.example", "content": {{"email_rfc822": "A: b\n\n"}}}}"#
+    );
+    let senders: Vec<_> =
+        sent("verp-default yes\n", &json).into_iter().map(|(from, ..)| from).collect();
+    assert_eq!(senders, ["s@z.example", "s-b=x.example@z.example"]);
+}

@@ -1,0 +1,326 @@
+//! From a request to a message, or to one for each recipient. Gives what a connection over SMTP would
+//! have given; does no I/O.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use convoy_config::settings::SourceSettings;
+use convoy_message::address::{Address, ReversePath};
+use convoy_message::esmtp_params::{BodyType, Notify};
+use convoy_message::headers::Headers;
+use convoy_smtp::command::{MailFrom, RcptTo};
+use convoy_smtp::merge::{Batch, Personal, Posting, Variables, with_return_paths};
+use convoy_smtp::server::{Choices, Greeting, HEADROOM_BYTES, Incoming, Tls};
+use data_encoding::HEXLOWER;
+use sha2::{Digest as _, Sha256};
+
+use super::mime_builder;
+use super::request::{Content, MAX_ITEMS, Mailbox, Options, Receiver, Request};
+use super::response::Fault;
+use crate::pickup::parser::push_lines;
+
+/// Characters of a job, and of the name of a virtual MTA.
+const MAX_NAME_CHARS: usize = 255;
+/// Bytes of the hash of a request that make its boundaries.
+const SEED_BYTES: usize = 16;
+/// The variable in which a recipient's `To` stands.
+const TO: &str = "to";
+
+/// What a request is read with.
+pub(super) struct Terms {
+    pub(super) settings: Arc<SourceSettings>,
+    pub(super) greeting: Greeting,
+    pub(super) tls: Tls,
+    /// Longest message.
+    pub(super) max_bytes: u64,
+}
+
+/// What a request asks for.
+#[derive(Debug)]
+pub(super) struct Transmission {
+    pub(super) posting: Posting,
+    /// Recipients that the message goes to.
+    pub(super) accepted: usize,
+    /// Why others are left out.
+    pub(super) rejected: Vec<Fault>,
+}
+
+/// A recipient that can be used.
+struct Reader {
+    rcpt: RcptTo,
+    /// An envelope sender of its own.
+    sender: Option<ReversePath>,
+    /// What stands in its `To`, where that is made here.
+    to: String,
+}
+
+/// A text with room before it.
+struct Letter {
+    body: BytesMut,
+    /// It wants a field `To`.
+    is_made: bool,
+}
+
+impl Terms {
+    /// Reads a whole request.
+    pub(super) fn read(&self, json: impl AsRef<[u8]>) -> Result<Transmission, Vec<Fault>> {
+        let request: Request = serde_json::from_slice(json.as_ref())
+            .map_err(|error| vec![Fault::invalid(error.to_string())])?;
+        let seed = seed(json.as_ref());
+        // What it says is in memory a second time now, and will be a third time as a message.
+        drop(json);
+        let Request { options, recipients, return_path, campaign_id, content } = request;
+        self.check(&options).map_err(|fault| vec![fault])?;
+        let most = self.settings.max_rcpt_per_message.and_then(|most| usize::try_from(most).ok());
+        let most = most.map_or(MAX_ITEMS, |most| most.min(MAX_ITEMS));
+        if recipients.len() > most {
+            return Err(vec![Fault::invalid(format!("there are more than {most} recipients"))]);
+        }
+        let (readers, rejected) = readers(&recipients, content.email_rfc822.is_none());
+        if readers.is_empty() {
+            let none = Fault::missing("at least one valid recipient");
+            return Err(std::iter::once(none).chain(rejected).collect());
+        }
+        let accepted = readers.len();
+        let author = content.from.as_ref().map(|from| from.email.as_str());
+        let path = return_path.as_deref().or(author);
+        let choices = choices(&options, campaign_id);
+        let posting = choices.and_then(|choices| {
+            let letter = letter(&seed, &content)?;
+            let utf8 = options.smtputf8 || letter.has_utf8_addresses();
+            let mail = self.mail(path, &readers, utf8)?;
+            self.posting(mail, readers, choices, letter)
+        });
+        let posting = posting.map_err(|fault| vec![fault])?;
+        Ok(Transmission { posting, accepted, rejected })
+    }
+
+    /// Looks for what is asked and not done.
+    fn check(&self, options: &Options) -> Result<(), Fault> {
+        if options.open_tracking || options.click_tracking {
+            return Err(Fault::invalid(
+                "options.open_tracking and click_tracking can only be false",
+            ));
+        }
+        if options.ip_pool.is_some() && !self.settings.process_x_virtual_mta {
+            return Err(Fault::invalid("options.ip_pool needs process-x-virtual-mta yes"));
+        }
+        Ok(())
+    }
+
+    /// The envelope but for its recipients.
+    fn mail(&self, path: Option<&str>, readers: &[Reader], utf8: bool) -> Result<MailFrom, Fault> {
+        let own = || readers.iter().map(|reader| reader.sender.clone()).collect::<Option<Vec<_>>>();
+        let path = match path {
+            Some(path) => ReversePath::parse(path)
+                .map_err(|error| Fault::invalid(format!("return_path: {error}")))?,
+            // Then each recipient needs its own.
+            None => own()
+                .and_then(|mut all| all.pop())
+                .ok_or_else(|| Fault::missing("return_path, or that of each recipient,"))?,
+        };
+        let is_ascii = |reader: &Reader| {
+            let sender = reader.sender.as_ref();
+            let addresses = reader.rcpt.address.is_ascii() && reader.to.is_ascii();
+            addresses && sender.is_none_or(ReversePath::is_ascii)
+        };
+        let smtputf8 = utf8 || !path.is_ascii() || !readers.iter().all(is_ascii);
+        if smtputf8 && !self.settings.allow_smtputf8 {
+            return Err(Fault::invalid("UTF-8 in addresses and headers needs allow-smtputf8"));
+        }
+        Ok(MailFrom {
+            path,
+            size_bytes: None,
+            body: BodyType::SevenBit,
+            smtputf8,
+            ret: None,
+            envid: None,
+            require_tls: false,
+            verp: false,
+        })
+    }
+
+    /// One message where all recipients get the same; else one for each.
+    fn posting(
+        &self,
+        mut mail: MailFrom,
+        readers: Vec<Reader>,
+        choices: Choices,
+        letter: Letter,
+    ) -> Result<Posting, Fault> {
+        let text = &letter.body[HEADROOM_BYTES..];
+        if text.len() as u64 > self.max_bytes {
+            let description = format!("the message has more than {} bytes", self.max_bytes);
+            return Err(Fault { message: "message too big", description, code: 552 });
+        }
+        if !text.is_ascii() {
+            mail.body = BodyType::EightBitMime;
+        }
+        let is_named = Headers::first(text, "message-id").is_some();
+        let is_same = !letter.is_made || readers.iter().all(|reader| reader.to == readers[0].to);
+        let has_paths = readers.iter().any(|reader| reader.sender.is_some());
+        let is_apart = has_paths || self.settings.verp_default && readers.len() > 1;
+        // One without Message-ID is known when it comes again, if it goes the way of many.
+        if !is_same || is_apart || readers.len() == 1 && !is_named {
+            return self.each(mail, readers, &choices, letter, is_same);
+        }
+        let body =
+            if letter.is_made { letter.addressed(&readers[0].to, false) } else { letter.body };
+        let incoming = Incoming {
+            greeting: self.greeting.clone(),
+            settings: Arc::clone(&self.settings),
+            tls: Some(self.tls.clone()),
+            user: None,
+            mail,
+            recipients: readers.into_iter().map(|reader| reader.rcpt).collect(),
+            choices,
+            body,
+        };
+        Ok(with_return_paths(Box::new(incoming)))
+    }
+
+    fn each(
+        &self,
+        mail: MailFrom,
+        readers: Vec<Reader>,
+        choices: &Choices,
+        letter: Letter,
+        is_same: bool,
+    ) -> Result<Posting, Fault> {
+        let has_names = letter.is_made && !is_same;
+        let mut body = match (letter.is_made, is_same) {
+            (false, _) => letter.body,
+            (true, true) => letter.addressed(&readers[0].to, false),
+            (true, false) => letter.addressed(&format!("[{TO}]"), true),
+        };
+        let personal = |reader: Reader| {
+            let wrong = |error: &dyn ToString| Fault::invalid(error.to_string());
+            let sender = reader.sender.map(|path| path.to_string());
+            let given = [
+                ("*from", sender),
+                ("*vmta", choices.vmta.clone()),
+                ("*jobid", choices.job.clone()),
+                (TO, has_names.then_some(reader.to)),
+            ];
+            let given = given.into_iter().filter_map(|(name, value)| Some((name, value?)));
+            let variables = Variables::of(given).map_err(|error| wrong(&error))?;
+            let verp = self.settings.verp_default;
+            let named = Personal::new(&mail, verp, reader.rcpt.clone(), variables.clone());
+            // As over SMTP, a return path that would get too long does without the recipient.
+            let personal = named.or_else(|_| Personal::new(&mail, false, reader.rcpt, variables));
+            personal.map_err(|error| wrong(&error))
+        };
+        let recipients: Vec<Personal> =
+            readers.into_iter().map(personal).collect::<Result<_, _>>()?;
+        let text = body.split_off(HEADROOM_BYTES).freeze();
+        Ok(Posting::Each(Box::new(Batch {
+            greeting: self.greeting.clone(),
+            settings: Arc::clone(&self.settings),
+            tls: Some(self.tls.clone()),
+            user: None,
+            mail,
+            recipients,
+            parts: BTreeMap::from([(1, text)]),
+            has_names,
+        })))
+    }
+}
+
+impl Letter {
+    /// In a header that was made here, all else is encoded.
+    fn has_utf8_addresses(&self) -> bool {
+        self.is_made && !Headers::parse(&self.body[HEADROOM_BYTES..]).section().is_ascii()
+    }
+
+    /// The text with the field `To` before it. Where the field is a variable, brackets in the text get
+    /// the form in which they stand for themselves.
+    fn addressed(&self, to: &str, has_names: bool) -> BytesMut {
+        let text = &self.body[HEADROOM_BYTES..];
+        let mut body = BytesMut::with_capacity(self.body.len() + to.len() + 64);
+        body.resize(HEADROOM_BYTES, 0);
+        [b"To: ".as_slice(), to.as_bytes(), b"\r\n"]
+            .into_iter()
+            .for_each(|part| body.extend_from_slice(part));
+        if !has_names {
+            body.extend_from_slice(text);
+            return body;
+        }
+        for (number, part) in text.split(|byte| *byte == b'[').enumerate() {
+            if number > 0 {
+                body.extend_from_slice(b"[[]");
+            }
+            body.extend_from_slice(part);
+        }
+        body
+    }
+}
+
+/// Recipients that can be used, and what is wrong with others.
+fn readers(recipients: &[Receiver], is_made: bool) -> (Vec<Reader>, Vec<Fault>) {
+    let (mut readers, mut rejected) = (Vec::with_capacity(recipients.len()), Vec::new());
+    for receiver in recipients {
+        match reader(receiver, is_made) {
+            Ok(reader) => readers.push(reader),
+            Err(fault) => rejected.push(fault),
+        }
+    }
+    (readers, rejected)
+}
+
+fn reader(receiver: &Receiver, is_made: bool) -> Result<Reader, Fault> {
+    let Mailbox { email, .. } = &receiver.address;
+    let wrong = |error| Fault::invalid(format!("recipient {email}: {error}"));
+    let address = Address::parse(email).map_err(wrong)?;
+    let sender = receiver.return_path.as_deref().map(ReversePath::parse);
+    Ok(Reader {
+        rcpt: RcptTo { address, notify: Notify::Unspecified, orcpt: None },
+        sender: sender.transpose().map_err(wrong)?,
+        to: if is_made { mime_builder::to_field(&receiver.address)? } else { String::new() },
+    })
+}
+
+/// The text of a message, with CRLF at the end of every line.
+fn letter(seed: &str, content: &Content) -> Result<Letter, Fault> {
+    let Some(whole) = &content.email_rfc822 else {
+        return Ok(Letter { body: lines(&mime_builder::text(content, seed)?)?, is_made: true });
+    };
+    let others = [&content.text, &content.html, &content.subject, &content.reply_to];
+    let has_pieces = others.iter().any(|piece| piece.is_some())
+        || content.from.is_some()
+        || !content.headers.is_empty()
+        || !content.attachments.is_empty()
+        || !content.inline_images.is_empty();
+    if has_pieces {
+        return Err(Fault::invalid("content.email_rfc822 is all of content, or not there"));
+    }
+    Ok(Letter { body: lines(whole.as_bytes())?, is_made: false })
+}
+
+fn lines(text: &[u8]) -> Result<BytesMut, Fault> {
+    let mut body = BytesMut::with_capacity(HEADROOM_BYTES + text.len() + text.len() / 16);
+    body.resize(HEADROOM_BYTES, 0);
+    push_lines(&mut body, text, false).map_err(|fault| Fault::invalid(fault.to_string()))?;
+    Ok(body)
+}
+
+/// No message has the hash of its own request in it.
+fn seed(json: &[u8]) -> String {
+    HEXLOWER.encode(&Sha256::digest(json)[..SEED_BYTES])
+}
+
+/// Job and virtual MTA as the request names them.
+fn choices(options: &Options, job: Option<String>) -> Result<Choices, Fault> {
+    let given = |what: &str, name: Option<String>| {
+        let name = name.filter(|name| !name.is_empty());
+        let is_bad = |name: &String| {
+            name.chars().count() > MAX_NAME_CHARS || name.chars().any(char::is_control)
+        };
+        match name.as_ref().is_some_and(is_bad) {
+            true => Err(Fault::invalid(format!("{what} is too long or has control characters"))),
+            false => Ok(name),
+        }
+    };
+    let vmta = given("options.ip_pool", options.ip_pool.clone())?;
+    Ok(Choices { vmta, job: given("campaign_id", job)?, ..Choices::default() })
+}

@@ -1,0 +1,97 @@
+//! A file with SMTP commands (BSMTP) is given to the machine that serves clients, as if one had
+//! waited for each reply. Any refusal refuses the file.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use convoy_config::settings::SourceSettings;
+use convoy_message::address::Address;
+use convoy_smtp::merge::Posting;
+use convoy_smtp::reply::Reply;
+use convoy_smtp::server::{Action, Policy, Server, Setup};
+
+use super::parser::{Fault, Reading, push_lines, split_line};
+
+/// Who writes files may send to anybody.
+struct Everybody;
+
+impl Policy for Everybody {
+    fn may_relay(&self, _: &Address, _: &SourceSettings) -> bool {
+        true
+    }
+}
+
+/// Reads a whole file.
+pub(super) fn read(reading: &Reading, file: &[u8]) -> Result<Posting, Fault> {
+    let mut lines = BytesMut::with_capacity(file.len() + file.len() / 16);
+    push_lines(&mut lines, file, false)?;
+    let setup = Setup {
+        host_name: "pickup".to_owned(),
+        settings: Arc::clone(&reading.settings),
+        policy: Arc::new(Everybody),
+        max_body_bytes: reading.max_bytes,
+        has_certificate: false,
+        challenge_seed: 0,
+    };
+    let mut server = Server::new(reading.now, setup);
+    server.greet(reading.now);
+    // A file need not introduce itself; one that does is heard, too.
+    let mut found = say(&mut server, reading, b"EHLO pickup\r\n")?;
+    let mut rest = &lines[..];
+    while found.is_none() && !rest.is_empty() {
+        let (line, after) = split_line(rest);
+        found = say(&mut server, reading, line)?;
+        rest = after;
+    }
+    let posting = found.ok_or(Fault::NoMessage)?;
+    let ends = |line: &[u8]| line.is_empty() || line.eq_ignore_ascii_case(b"QUIT");
+    if rest.split(|byte| *byte == b'\n').all(|line| ends(line.trim_ascii())) {
+        Ok(posting)
+    } else {
+        Err(Fault::SecondMessage)
+    }
+}
+
+/// Gives the machine a line, and takes its answers. A message comes of the last line of one.
+fn say(server: &mut Server, reading: &Reading, mut line: &[u8]) -> Result<Option<Posting>, Fault> {
+    loop {
+        while let Some(action) = server.poll() {
+            match action {
+                Action::Send(replies) => heed(&replies)?,
+                Action::Submit(incoming) => return Ok(Some(Posting::Whole(incoming))),
+                Action::SubmitMerge(batch) => return Ok(Some(Posting::Each(batch))),
+                Action::Log(_) => {}
+                // What would lead here is refused, but for QUIT.
+                Action::StartTls | Action::Authenticate(_) | Action::Check(_) | Action::Close => {
+                    return Err(Fault::NoMessage);
+                }
+            }
+        }
+        // Nothing is taken of an end that is missing.
+        let taken = server.receive(reading.now, line);
+        if taken == 0 {
+            return Ok(None);
+        }
+        line = &line[taken..];
+    }
+}
+
+/// Stops at a reply that refuses something.
+fn heed(replies: &[u8]) -> Result<(), Fault> {
+    let refuses = |line: &&[u8]| matches!(line.first(), Some(b'4' | b'5'));
+    match replies.split(|byte| *byte == b'\n').find(refuses) {
+        Some(line) => Err(Fault::Refused(text(line))),
+        None => Ok(()),
+    }
+}
+
+/// A reply in one line, for the log.
+pub(super) fn words(reply: &Reply) -> String {
+    let mut bytes = BytesMut::new();
+    reply.write(&mut bytes);
+    text(&bytes)
+}
+
+fn text(reply: &[u8]) -> String {
+    String::from_utf8_lossy(reply).split_whitespace().collect::<Vec<_>>().join(" ")
+}

@@ -1,0 +1,231 @@
+//! Files and directories of the pickup. Everything here blocks, on threads that may.
+//!
+//! Whoever may write to the directory is no friend of this process: nothing but regular files is
+//! opened, no link is followed, and no name leads out of the directory.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File, Metadata, OpenOptions, TryLockError};
+use std::io::{self, ErrorKind, Read as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use convoy_base::id::MessageId;
+use convoy_config::settings::Pickup;
+use rustix::fs::{Access, Mode, OFlags, access};
+
+use super::watch::Stamp;
+
+/// Rights of a copy: it may hold anybody's mail.
+const PRIVATE: u32 = 0o600;
+/// Only the owner of a file, or of its directory, may remove it from there.
+const STICKY: u32 = 0o1000;
+
+/// Why a file is not taken.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Trouble {
+    /// It will never be.
+    Bad(String),
+    /// Something about this file has to change first.
+    PutOff(String),
+    /// It is being written, or gone, or its turn comes in a moment.
+    Changing,
+    /// No file can be taken now.
+    All(String),
+}
+
+impl Stamp {
+    fn of(metadata: &Metadata) -> Self {
+        Self {
+            inode: metadata.ino(),
+            size_bytes: metadata.size(),
+            written: (metadata.mtime(), metadata.mtime_nsec()),
+            changed: (metadata.ctime(), metadata.ctime_nsec()),
+        }
+    }
+}
+
+/// Makes both directories where they are missing.
+pub(super) fn prepare(pickup: &Pickup) -> io::Result<()> {
+    fs::create_dir_all(&pickup.directory)?;
+    fs::create_dir_all(&pickup.bad_directory)
+}
+
+/// Names in the directory that could be files with messages. Directories are not, and neither is what
+/// begins with a dot: it is not complete yet.
+pub(super) fn names(directory: &Path) -> io::Result<impl Iterator<Item = OsString> + use<>> {
+    let hidden = |name: &OsStr| name.as_bytes().starts_with(b".");
+    // Of an entry that cannot be read, the next look finds out more.
+    let entries = fs::read_dir(directory)?.flatten();
+    let files = entries.filter(|entry| !entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    Ok(files.map(|entry| entry.file_name()).filter(move |name| !hidden(name)))
+}
+
+/// What the system says of a file; of a link, not of what it leads to.
+pub(super) fn stamp(path: &Path) -> Option<Stamp> {
+    fs::symlink_metadata(path).ok().map(|metadata| Stamp::of(&metadata))
+}
+
+/// Reads a file that is the one that `stamp` tells of, if this process may also remove it.
+pub(super) fn read(path: &Path, stamp: Stamp, max_bytes: u64) -> Result<Vec<u8>, Trouble> {
+    let metadata = fs::symlink_metadata(path).map_err(gone_or)?;
+    if Stamp::of(&metadata) != stamp {
+        return Err(Trouble::Changing);
+    }
+    check_removable(path, &metadata)?;
+    if !metadata.is_file() {
+        return Err(Trouble::Bad("it is no regular file".to_owned()));
+    }
+    if stamp.size_bytes > max_bytes {
+        return Err(Trouble::Bad(format!("it has more than {max_bytes} bytes")));
+    }
+    let file = open(path).map_err(|error| match error.kind() {
+        ErrorKind::PermissionDenied => Trouble::Bad(format!("it cannot be read: {error}")),
+        _ => gone_or(error),
+    })?;
+    // A program that writes in place may say so. Where files cannot be locked nobody does.
+    if matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
+        return Err(Trouble::Changing);
+    }
+    let mut content = Vec::with_capacity(usize::try_from(stamp.size_bytes).unwrap_or_default());
+    let same = || file.metadata().is_ok_and(|metadata| Stamp::of(&metadata) == stamp);
+    if !same() {
+        return Err(Trouble::Changing);
+    }
+    let failed = |error| Trouble::PutOff(format!("it cannot be read: {error}"));
+    (&file).take(stamp.size_bytes + 1).read_to_end(&mut content).map_err(failed)?;
+    if content.len() as u64 == stamp.size_bytes && same() {
+        Ok(content)
+    } else {
+        Err(Trouble::Changing)
+    }
+}
+
+fn gone_or(error: io::Error) -> Trouble {
+    match error.kind() {
+        ErrorKind::NotFound => Trouble::Changing,
+        _ => Trouble::PutOff(error.to_string()),
+    }
+}
+
+/// Opens what is there without following a link, and without waiting for the other end of a pipe.
+fn open(path: &Path) -> io::Result<File> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
+}
+
+/// A file that was stored and stays would be sent again later.
+fn check_removable(path: &Path, file: &Metadata) -> Result<(), Trouble> {
+    let directory = path.parent().unwrap_or(path);
+    let unusable = |error: io::Error| Trouble::All(format!("{}: {error}", directory.display()));
+    access(directory, Access::WRITE_OK | Access::EXEC_OK).map_err(|e| unusable(e.into()))?;
+    let about = fs::metadata(directory).map_err(unusable)?;
+    let me = fs::metadata("/proc/self").map_err(unusable)?.uid();
+    if about.mode() & STICKY == 0 || me == 0 || [about.uid(), file.uid()].contains(&me) {
+        return Ok(());
+    }
+    Err(Trouble::PutOff("its directory lets only the owner of a file remove it".to_owned()))
+}
+
+/// Removes a file whose message is stored; one that took its name meanwhile stays.
+pub(super) fn remove(path: &Path, stamp: Stamp) -> io::Result<()> {
+    match self::stamp(path) {
+        Some(now) if now.has_content_of(stamp) => fs::remove_file(path),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Moves a file to the bad directory; gives its new place. No file there is replaced.
+pub(super) fn set_aside(path: &Path, bad_directory: &Path) -> io::Result<PathBuf> {
+    let name = path.file_name().unwrap_or_default();
+    let mut target = bad_directory.join(name);
+    if fs::symlink_metadata(&target).is_ok() {
+        let mut other = name.to_owned();
+        other.push(format!(".{}", MessageId::generate()));
+        target = bad_directory.join(other);
+    }
+    match fs::rename(path, &target) {
+        Err(error) if error.kind() == ErrorKind::CrossesDevices => copy(path, &target)?,
+        other => other?,
+    }
+    Ok(target)
+}
+
+/// The same to another file system.
+fn copy(path: &Path, target: &Path) -> io::Result<()> {
+    let mut from = open(path)?;
+    if !from.metadata()?.is_file() {
+        return Err(io::Error::other("only regular files can go to another file system"));
+    }
+    let mut to = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(target)?;
+    let copied = io::copy(&mut from, &mut to).and_then(|_| to.sync_all());
+    if copied.is_err() {
+        // What is there is not the file. Should it stay, it is in nobody's way.
+        let _left = fs::remove_file(target);
+    }
+    copied.and_then(|()| fs::remove_file(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
+    use std::os::unix::net::UnixListener;
+
+    use super::*;
+
+    fn listed(directory: &Path) -> Vec<String> {
+        let mut names: Vec<_> =
+            names(directory).unwrap().map(|name| name.into_string().unwrap()).collect();
+        names.sort();
+        names
+    }
+
+    #[test]
+    fn only_regular_files_that_did_not_change_are_read() {
+        let place = tempfile::tempdir().unwrap();
+        let at = |name: &str| place.path().join(name);
+        fs::write(at("file"), "text").unwrap();
+        fs::write(at(".hidden"), "text").unwrap();
+        fs::create_dir(at("directory")).unwrap();
+        symlink(at("file"), at("link")).unwrap();
+        let _socket = UnixListener::bind(at("socket")).unwrap();
+        assert_eq!(listed(place.path()), ["file", "link", "socket"]);
+
+        let read_now = |name: &str, most| read(&at(name), stamp(&at(name)).unwrap(), most);
+        assert_eq!(read_now("file", 4), Ok(b"text".to_vec()));
+        for (name, most) in [("file", 3), ("link", 100), ("socket", 100)] {
+            assert!(matches!(read_now(name, most), Err(Trouble::Bad(_))), "{name}");
+        }
+        let before = stamp(&at("file")).unwrap();
+        let writer = OpenOptions::new().append(true).open(at("file")).unwrap();
+        writer.lock().unwrap();
+        assert_eq!(read_now("file", 9), Err(Trouble::Changing), "somebody has locked it");
+        drop(writer);
+        fs::write(at("file"), "longer").unwrap();
+        assert_eq!(read(&at("file"), before, 9), Err(Trouble::Changing));
+        remove(&at("file"), before).unwrap();
+        assert!(at("file").exists(), "it is another file by now");
+        remove(&at("file"), stamp(&at("file")).unwrap()).unwrap();
+        assert_eq!(read(&at("file"), before, 9), Err(Trouble::Changing), "it is gone");
+    }
+
+    #[test]
+    fn what_is_set_aside_replaces_nothing() {
+        let place = tempfile::tempdir().unwrap();
+        let at = |name: &str| place.path().join(name);
+        let pickup =
+            Pickup { directory: at("in"), bad_directory: at("sub/bad"), remove_dot: false };
+        prepare(&pickup).unwrap();
+        for text in ["one", "two"] {
+            fs::write(at("in/a"), text).unwrap();
+            let target = set_aside(&at("in/a"), &pickup.bad_directory).unwrap();
+            assert_eq!(fs::read_to_string(target).unwrap(), text);
+        }
+        assert_eq!(listed(&pickup.bad_directory).len(), 2);
+        fs::write(at("in/a"), "three").unwrap();
+        copy(&at("in/a"), &at("sub/bad/b")).unwrap();
+        assert_eq!(fs::read_to_string(at("sub/bad/b")).unwrap(), "three");
+        assert_eq!(fs::metadata(at("sub/bad/b")).unwrap().permissions().mode() & 0o777, PRIVATE);
+        assert!(listed(&pickup.directory).is_empty());
+    }
+}

@@ -1,0 +1,230 @@
+//! What a file in the pickup directory says: lines with the envelope and then the message, or the
+//! SMTP commands that would submit one. Gives what a connection would have given; does no I/O.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use convoy_base::clock::Instant;
+use convoy_config::settings::SourceSettings;
+use convoy_message::address::{Address, AddressError, ReversePath};
+use convoy_message::esmtp_params::{BodyType, Notify};
+use convoy_message::headers::Headers;
+use convoy_smtp::command::{MailFrom, RcptTo, without_brackets};
+use convoy_smtp::merge::Posting;
+use convoy_smtp::server::{Choices, Greeting, HEADROOM_BYTES, Incoming};
+use memchr::memchr;
+
+use super::bsmtp;
+
+/// Receivers of one file: as many as a message over SMTP may have.
+const MAX_RECEIVERS: usize = 10_000;
+
+/// The header field whose address comes before that of `x-sender`: for software that chooses the
+/// sender itself and lets people add fields.
+pub(super) const OVERRIDE: &str = "x-sender-override";
+
+/// Why a file holds no message that can be taken.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Fault {
+    #[error("it begins with neither x-sender and x-receiver lines nor SMTP commands")]
+    NoEnvelope,
+    #[error("there is no x-sender line")]
+    NoSender,
+    #[error("there are several x-sender lines")]
+    ManySenders,
+    #[error("there is no x-receiver line")]
+    NoReceiver,
+    #[error("there are more than {0} receivers")]
+    ManyReceivers(usize),
+    #[error("bad address in {0}: {1}")]
+    Address(&'static str, AddressError),
+    #[error("an address is not UTF-8")]
+    NotUtf8,
+    #[error("an address needs SMTPUTF8, which allow-smtputf8 forbids")]
+    NeedsUtf8,
+    #[error("a line of the envelope is folded")]
+    Folded,
+    #[error("the message has a bare CR")]
+    BareCr,
+    #[error("the message has more than {0} bytes")]
+    TooLarge(u64),
+    #[error(
+        "the SMTP commands submit no message: its end, a line with nothing but a dot, is missing"
+    )]
+    NoMessage,
+    #[error("more follows the message, and one file holds one")]
+    SecondMessage,
+    /// An SMTP reply that is no good one.
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// How files are read.
+pub(super) struct Reading {
+    pub(super) settings: Arc<SourceSettings>,
+    /// `pickup-remove-dot`.
+    pub(super) remove_dot: bool,
+    /// Longest message.
+    pub(super) max_bytes: u64,
+    pub(super) now: Instant,
+}
+
+/// What a line before the message is about.
+#[derive(Clone, Copy)]
+enum Lead {
+    Sender,
+    Receiver,
+    /// It is a field of the message's header as well as one of the envelope.
+    Header,
+}
+
+const LEADS: [(&str, Lead); 5] = [
+    ("x-sender", Lead::Sender),
+    ("x-receiver", Lead::Receiver),
+    (OVERRIDE, Lead::Header),
+    ("x-envid", Lead::Header),
+    ("x-job", Lead::Header),
+];
+
+impl Reading {
+    /// Reads a whole file.
+    ///
+    /// # Errors
+    ///
+    /// Says why it will never be taken.
+    pub(super) fn read(&self, file: &[u8]) -> Result<Posting, Fault> {
+        let first = file.split(u8::is_ascii_whitespace).next().unwrap_or_default();
+        let is = |verb: &&str| first.eq_ignore_ascii_case(verb.as_bytes());
+        if ["HELO", "EHLO", "MAIL", "XMRG", "XACK"].iter().any(is) {
+            bsmtp::read(self, file)
+        } else {
+            self.letter(file).map(|incoming| Posting::Whole(Box::new(incoming)))
+        }
+    }
+
+    fn letter(&self, file: &[u8]) -> Result<Incoming, Fault> {
+        let mut text = BytesMut::with_capacity(HEADROOM_BYTES + file.len() + file.len() / 16);
+        text.resize(HEADROOM_BYTES, 0);
+        let (mut sender, mut recipients) = (None, Vec::new());
+        let most = self.settings.max_rcpt_per_message.and_then(|most| usize::try_from(most).ok());
+        let most = most.map_or(MAX_RECEIVERS, |most| most.min(MAX_RECEIVERS));
+        let mut rest = file;
+        loop {
+            let (line, after) = split_line(rest);
+            match lead(line) {
+                Some((Lead::Sender, _)) if sender.is_some() => return Err(Fault::ManySenders),
+                Some((Lead::Sender, value)) => sender = Some(sender_of("x-sender", value)?),
+                Some((Lead::Receiver, _)) if recipients.len() == most => {
+                    return Err(Fault::ManyReceivers(most));
+                }
+                Some((Lead::Receiver, value)) => recipients.push(self.receiver(value)?),
+                Some((Lead::Header, _)) => push_lines(&mut text, line, false)?,
+                None => break,
+            }
+            rest = after;
+        }
+        if sender.is_none() && recipients.is_empty() {
+            return Err(Fault::NoEnvelope);
+        }
+        if rest.starts_with(b" ") || rest.starts_with(b"\t") {
+            return Err(Fault::Folded);
+        }
+        push_lines(&mut text, rest, self.remove_dot)?;
+        if let Some(value) = Headers::first(&text[HEADROOM_BYTES..], OVERRIDE) {
+            sender = Some(sender_of(OVERRIDE, value.as_bytes())?);
+        }
+        self.incoming(sender.ok_or(Fault::NoSender)?, recipients, text)
+    }
+
+    fn receiver(&self, value: &[u8]) -> Result<RcptTo, Fault> {
+        let text = std::str::from_utf8(value).map_err(|_| Fault::NotUtf8)?;
+        let address = Address::parse_path(text).or_else(|error| {
+            let takes_any = self.settings.accept_invalid_recipients;
+            let given = takes_any.then(|| Address::malformed(without_brackets(text))).flatten();
+            given.ok_or(Fault::Address("x-receiver", error))
+        })?;
+        Ok(RcptTo { address, notify: Notify::Unspecified, orcpt: None })
+    }
+
+    fn incoming(
+        &self,
+        sender: ReversePath,
+        recipients: Vec<RcptTo>,
+        body: BytesMut,
+    ) -> Result<Incoming, Fault> {
+        let text = &body[HEADROOM_BYTES..];
+        let smtputf8 = !sender.is_ascii() || recipients.iter().any(|to| !to.address.is_ascii());
+        if recipients.is_empty() {
+            return Err(Fault::NoReceiver);
+        }
+        if smtputf8 && !self.settings.allow_smtputf8 {
+            return Err(Fault::NeedsUtf8);
+        }
+        if text.len() as u64 > self.max_bytes {
+            return Err(Fault::TooLarge(self.max_bytes));
+        }
+        let mail = MailFrom {
+            path: sender,
+            size_bytes: None,
+            body: if text.is_ascii() { BodyType::SevenBit } else { BodyType::EightBitMime },
+            smtputf8,
+            ret: None,
+            envid: None,
+            require_tls: false,
+            verp: false,
+        };
+        Ok(Incoming {
+            greeting: Greeting { name: "pickup".to_owned(), esmtp: false },
+            settings: Arc::clone(&self.settings),
+            tls: None,
+            user: None,
+            mail,
+            recipients,
+            choices: Choices::default(),
+            body,
+        })
+    }
+}
+
+/// The first line with its end, and what follows.
+pub(super) fn split_line(text: &[u8]) -> (&[u8], &[u8]) {
+    text.split_at(memchr(b'\n', text).map_or(text.len(), |end| end + 1))
+}
+
+/// What a line of the envelope is about, and its value.
+fn lead(line: &[u8]) -> Option<(Lead, &[u8])> {
+    let (name, value) = line.split_at(memchr(b':', line)?);
+    let name = name.trim_ascii_end();
+    let (_, lead) = LEADS.iter().find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()))?;
+    Some((*lead, value[1..].trim_ascii()))
+}
+
+fn sender_of(name: &'static str, value: &[u8]) -> Result<ReversePath, Fault> {
+    let text = std::str::from_utf8(value).map_err(|_| Fault::NotUtf8)?;
+    ReversePath::parse(text).map_err(|error| Fault::Address(name, error))
+}
+
+/// Appends text with CRLF at the end of every line, whatever it has. `remove_dot` takes one dot from
+/// lines that begin with two.
+pub(crate) fn push_lines(
+    out: &mut BytesMut,
+    mut text: &[u8],
+    remove_dot: bool,
+) -> Result<(), Fault> {
+    while !text.is_empty() {
+        let (line, after) = split_line(text);
+        let line = line.strip_suffix(b"\n").unwrap_or(line);
+        let line = line.strip_suffix(b"\r").unwrap_or(line);
+        if memchr(b'\r', line).is_some() {
+            return Err(Fault::BareCr);
+        }
+        let line = if remove_dot && line.starts_with(b"..") { &line[1..] } else { line };
+        out.extend_from_slice(line);
+        out.extend_from_slice(b"\r\n");
+        text = after;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

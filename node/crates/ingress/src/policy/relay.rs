@@ -1,0 +1,30 @@
+//! To whom strangers may send through here.
+
+use std::sync::Arc;
+
+use convoy_config::settings::{Config, SourceSettings};
+use convoy_message::address::Address;
+use convoy_smtp::server::Policy;
+
+/// Relay rules of one generation of the configuration.
+pub(crate) struct RelayRules(pub(crate) Arc<Config>);
+
+impl Policy for RelayRules {
+    fn may_relay(&self, recipient: &Address, settings: &SourceSettings) -> bool {
+        let allowed = |domain: &str| self.0.relay_allowed(recipient.local(), domain);
+        let domain = recipient.domain_key();
+        let whole = || self.0.whole_domain(&domain).filter(|_| settings.auto_qualify_domain);
+        allowed(&domain) || whole().is_some_and(|whole| allowed(&whole))
+    }
+
+    fn suppressed_by(&self, recipient: &Address, settings: &SourceSettings) -> Option<String> {
+        let domain = recipient.domain_key();
+        let whole = self.0.whole_domain(&domain).filter(|_| settings.auto_qualify_domain);
+        let domain = whole.as_deref().unwrap_or(&domain);
+        self.0.suppressed_by(settings, recipient.local(), domain).map(str::to_owned)
+    }
+
+    fn is_being_set_up(&self) -> bool {
+        self.0.server.relay_debug
+    }
+}

@@ -1,0 +1,88 @@
+//! Questions to the DNS, and what came of them for those who trace them.
+
+use std::fmt::Display;
+use std::net::IpAddr;
+
+use convoy_dns::{DnsError, Family, Resolve};
+use convoy_mailauth::spf::{Answer, Ask, Question};
+
+/// Questions that are told; a check may ask a hundred.
+const LINES_MAX: usize = 50;
+/// Characters that are told of an answer.
+const SHOWN_CHARS: usize = 300;
+
+/// The DNS as one check sees it.
+pub(super) struct Look<'a> {
+    resolver: &'a dyn Resolve,
+    lines: Option<Vec<String>>,
+}
+
+impl<'a> Look<'a> {
+    pub(super) fn new(resolver: &'a dyn Resolve, is_traced: bool) -> Self {
+        Self { resolver, lines: is_traced.then(Vec::new) }
+    }
+
+    /// What was asked, if that is to be told.
+    pub(super) fn told(self) -> Option<Vec<String>> {
+        self.lines
+    }
+
+    pub(super) async fn texts(&mut self, name: String) -> Result<Vec<String>, DnsError> {
+        let found = self.resolver.texts(name.clone()).await;
+        self.note("TXT", name, &found);
+        found
+    }
+
+    pub(super) async fn addresses(
+        &mut self,
+        host: String,
+        family: Family,
+    ) -> Result<Vec<IpAddr>, DnsError> {
+        let found = self.resolver.addresses_in(host.clone(), family).await;
+        self.note(if family == Family::V4 { "A" } else { "AAAA" }, host, &found);
+        found
+    }
+
+    pub(super) async fn names(&mut self, address: IpAddr) -> Result<Vec<String>, DnsError> {
+        let found = self.resolver.names(address).await;
+        self.note("PTR", address, &found);
+        found
+    }
+
+    fn note<T: Display>(
+        &mut self,
+        kind: &str,
+        name: impl Display,
+        found: &Result<Vec<T>, DnsError>,
+    ) {
+        let Some(lines) = self.lines.as_mut().filter(|lines| lines.len() < LINES_MAX) else {
+            return;
+        };
+        let found = match found {
+            Ok(found) => found.iter().map(T::to_string).collect::<Vec<_>>().join(", "),
+            Err(error) => format!("({error})"),
+        };
+        // It stands in the log and in a header: one line, whatever others have in their DNS.
+        let line = format!("{kind} {name}: {found}");
+        let plain = |c: char| if c == ' ' || c.is_ascii_graphic() { c } else { '?' };
+        lines.push(line.chars().take(SHOWN_CHARS).map(plain).collect());
+    }
+}
+
+impl Ask for Look<'_> {
+    async fn ask(&mut self, question: Question) -> Answer {
+        let found = match question {
+            Question::Texts(name) => self.texts(name).await.map(Answer::Texts),
+            Question::Addresses { host, of_ipv6 } => {
+                self.addresses(host, Family::of_ipv6(of_ipv6)).await.map(Answer::Addresses)
+            }
+            Question::Exchangers(domain) => {
+                let found = self.resolver.exchangers(domain.clone()).await;
+                self.note("MX", domain, &found);
+                found.map(Answer::Texts)
+            }
+            Question::Names(address) => self.names(address).await.map(Answer::Texts),
+        };
+        found.unwrap_or_else(|error| Answer::without(error.temporary()))
+    }
+}

@@ -1,0 +1,388 @@
+//! The dummy service (`dummy-smtp-port`): speaks SMTP like a receiving server and throws all mail
+//! away, or refuses a share of it, so that a configuration can be rehearsed under load.
+//!
+//! Owns its socket, its places and its memory. It knows no queue: nothing that comes here can be
+//! taken for mail, and clients of the real listeners lose no place to it. So it drives the machine by a
+//! short loop of its own: that of `connection.rs` is mostly about TLS, logins, checks and the queue.
+
+mod rejections;
+
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use actix_rt::ArbiterHandle;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use convoy_base::clock::monotonic;
+use convoy_base::descriptors::{self, Consumer};
+use convoy_config::settings::{Config, DummySmtp, InboundChecks, SourceSettings};
+use convoy_message::address::{Address, ReversePath};
+use convoy_smtp::reply::Reply;
+use convoy_smtp::server::{Action, HEADROOM_BYTES, Policy, Server, Setup, SubmitResult};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use self::rejections::Letter;
+pub use self::rejections::Refusals;
+use crate::admission::{Admission, ByteLease, ConnectionPermit};
+use crate::metrics::Counters;
+use crate::smtp::connection::{MAX_BUFFERED_BYTES, MAX_UNSENT_BYTES, READ_BYTES, WRITE_TIMEOUT};
+use crate::smtp::listener;
+
+/// Message bytes in memory over all connections. Each message is here until its end only.
+const MAX_HELD_BYTES: u64 = 64 * 1024 * 1024;
+
+/// How the service behaves.
+#[derive(Clone, Debug)]
+pub struct Manners {
+    settings: DummySmtp,
+    refusals: Refusals,
+    host_name: String,
+    source: Arc<SourceSettings>,
+    max_connections: u32,
+}
+
+impl Manners {
+    /// Those of a configuration; `refusals` are what its file says.
+    #[must_use]
+    pub fn new(config: &Config, settings: DummySmtp, refusals: Refusals) -> Self {
+        let source = SourceSettings {
+            always_allow_relaying: true,
+            smtp_service: true,
+            require_auth: false,
+            allow_auth: false,
+            allow_starttls: false,
+            allow_chunking: settings.has_chunking,
+            allow_mailmerge: settings.has_mailmerge,
+            max_message_size_bytes: None,
+            disconnect_on_transient_error: false,
+            checks: InboundChecks::default(),
+            log_commands: false,
+            ..config.dummy_source()
+        };
+        Self {
+            settings,
+            refusals,
+            host_name: config.server.host_name.clone(),
+            source: Arc::new(source),
+            max_connections: config.server.total_max_smtp_in,
+        }
+    }
+}
+
+/// The service at work. It ends with its connections when this is dropped.
+pub struct Dummy {
+    address: SocketAddr,
+    manners: watch::Sender<Arc<Manners>>,
+    accepting: JoinHandle<()>,
+}
+
+impl Dummy {
+    /// Opens the port. Who connects waits for [`Self::start`].
+    ///
+    /// # Errors
+    ///
+    /// When the address cannot be listened on.
+    pub fn bind(address: SocketAddr) -> io::Result<std::net::TcpListener> {
+        listener::bind(address)
+    }
+
+    /// Serves connections on `arbiters` in turn; what is taken is counted in `statistics`, where that
+    /// is wanted. To be called within the multi-thread runtime.
+    ///
+    /// # Errors
+    ///
+    /// When the system has no room for it.
+    pub fn start(
+        socket: std::net::TcpListener,
+        manners: Manners,
+        arbiters: Vec<ArbiterHandle>,
+        statistics: Arc<Counters>,
+    ) -> io::Result<Self> {
+        let socket = TcpListener::from_std(socket)?;
+        let address = socket.local_addr()?;
+        let (manners, followed) = watch::channel(Arc::new(manners));
+        let admission = Arc::new(Admission::new(Arc::default()));
+        let service = Service { manners: followed, admission, statistics };
+        let accepting = tokio::spawn(accept(socket, service, arbiters));
+        Ok(Self { address, manners, accepting })
+    }
+
+    /// Where it listens.
+    #[must_use]
+    pub const fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Changes how it behaves, from the next message on; what it offers, from the next connection on.
+    pub fn behave(&self, manners: Manners) {
+        self.manners.send_replace(Arc::new(manners));
+    }
+
+    /// Ends, and returns when the address can be used again.
+    pub async fn close(mut self) {
+        self.accepting.abort();
+        let _ended = (&mut self.accepting).await;
+    }
+}
+
+impl Drop for Dummy {
+    fn drop(&mut self) {
+        self.accepting.abort();
+    }
+}
+
+/// What connections share.
+#[derive(Clone)]
+struct Service {
+    manners: watch::Receiver<Arc<Manners>>,
+    admission: Arc<Admission>,
+    statistics: Arc<Counters>,
+}
+
+impl Service {
+    fn manners(&self) -> Arc<Manners> {
+        Arc::clone(&self.manners.borrow())
+    }
+
+    fn slot(&self) -> Option<ConnectionPermit> {
+        let permit = self.admission.connection(self.manners().max_connections)?;
+        Some(permit.with(descriptors::try_lease(Consumer::Dummy)?))
+    }
+
+    /// Waits for a place where clients are to wait: as long as there is none, nobody is accepted.
+    async fn awaited_slot(&self) -> Option<ConnectionPermit> {
+        while self.manners().settings.awaits_slot {
+            if let Some(slot) = self.slot() {
+                return Some(slot);
+            }
+            tokio::time::sleep(listener::SLOT_STEP).await;
+        }
+        None
+    }
+
+    /// Returns when the service has been closed.
+    async fn closed(mut self) {
+        while self.manners.changed().await.is_ok() {}
+    }
+}
+
+async fn accept(socket: TcpListener, service: Service, arbiters: Vec<ArbiterHandle>) {
+    for arbiter in arbiters.iter().cycle() {
+        let slot = service.awaited_slot().await;
+        let accepted = socket.accept().await;
+        let accepted = accepted.and_then(|(stream, peer)| Ok((stream.into_std()?, peer.ip())));
+        let (stream, client) = match accepted {
+            Ok((stream, client)) => (stream, client.to_canonical()),
+            Err(error) => {
+                warn!("accepting a connection to the dummy smtp service failed: {error}");
+                tokio::time::sleep(listener::ACCEPT_PAUSE).await;
+                continue;
+            }
+        };
+        let Some(slot) = slot.or_else(|| service.slot()) else {
+            listener::refuse(&stream, "too many connections to the dummy service");
+            continue;
+        };
+        let service = service.clone();
+        let begin = move || {
+            actix_rt::spawn(serve(stream, client, service, slot));
+        };
+        if !arbiter.spawn_fn(begin) {
+            warn!("a thread for connections has ended; one to the dummy smtp service was dropped");
+        }
+    }
+}
+
+/// Serves a client until it goes, or the service is closed.
+async fn serve(
+    stream: std::net::TcpStream,
+    client: IpAddr,
+    service: Service,
+    slot: ConnectionPermit,
+) {
+    let Ok(mut stream) = TcpStream::from_std(stream) else { return };
+    // Replies are short and waited for. A socket that refuses this works, only more slowly.
+    let _ = stream.set_nodelay(true);
+    let closed = service.clone().closed();
+    let mut session = Session::new(client, service);
+    tokio::select! {
+        // A connection that breaks is the client's affair.
+        _ended = session.run(&mut stream) => {}
+        () = closed => {}
+    }
+    drop(slot);
+}
+
+/// Anybody may send to anybody: it goes nowhere.
+struct Anybody;
+
+impl Policy for Anybody {
+    fn may_relay(&self, _: &Address, _: &SourceSettings) -> bool {
+        true
+    }
+}
+
+/// One connection: the machine of the real listeners, and what drives it.
+struct Session {
+    client: IpAddr,
+    service: Service,
+    server: Server,
+    lease: ByteLease,
+    input: BytesMut,
+    output: BytesMut,
+}
+
+impl Session {
+    fn new(client: IpAddr, service: Service) -> Self {
+        let manners = service.manners();
+        let setup = Setup {
+            host_name: manners.host_name.clone(),
+            settings: Arc::clone(&manners.source),
+            policy: Arc::new(Anybody),
+            max_body_bytes: MAX_HELD_BYTES,
+            has_certificate: false,
+            // Nobody can log in.
+            challenge_seed: 0,
+        };
+        let mut server = Server::new(monotonic(), setup);
+        server.pose_as_dummy(manners.settings.has_pipelining, manners.settings.has_verp);
+        let lease = service.admission.lease();
+        let (input, output) = (BytesMut::new(), BytesMut::new());
+        Self { client, service, server, lease, input, output }
+    }
+
+    /// Drives the machine until the session ends.
+    async fn run(&mut self, stream: &mut TcpStream) -> io::Result<()> {
+        self.server.greet(monotonic());
+        loop {
+            while let Some(action) = self.server.poll() {
+                if !self.act(action) {
+                    self.answer(stream).await?;
+                    return stream.shutdown().await;
+                }
+            }
+            let taken = self.server.receive(monotonic(), &self.input);
+            self.input.advance(taken);
+            self.account();
+            if taken == 0 || self.output.len() >= MAX_UNSENT_BYTES {
+                self.answer(stream).await?;
+            }
+            if taken == 0 {
+                self.listen(stream).await?;
+            }
+        }
+    }
+
+    /// False when the session is over.
+    fn act(&mut self, action: Action) -> bool {
+        match action {
+            Action::Send(replies) => self.output.extend_from_slice(&replies),
+            Action::Log(_) => {}
+            Action::Submit(incoming) => {
+                let size_bytes = incoming.body.len().saturating_sub(HEADROOM_BYTES);
+                let recipients: Vec<_> = incoming.recipients.iter().map(|r| &r.address).collect();
+                self.take(&incoming.mail.path, &recipients, size_bytes);
+            }
+            Action::SubmitMerge(batch) => {
+                let size_bytes = batch.parts.values().map(Bytes::len).sum();
+                let recipients: Vec<_> = batch.recipients.iter().map(|r| &r.rcpt.address).collect();
+                self.take(&batch.mail.path, &recipients, size_bytes);
+            }
+            // The first three are not offered.
+            Action::StartTls | Action::Authenticate(_) | Action::Check(_) | Action::Close => {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Throws a message away, or refuses it.
+    fn take(&mut self, sender: &ReversePath, recipients: &[&Address], size_bytes: usize) {
+        let manners = self.service.manners();
+        let Some(reply) = self.refusal(&manners, sender, recipients.first().copied()) else {
+            if manners.settings.updates_stats {
+                self.service.statistics.message(recipients.len(), size_bytes as u64);
+            }
+            return self.server.submitted(monotonic(), SubmitResult::ThrownAway);
+        };
+        match reply.code() {
+            // RFC 5321 4.2.3: with this one the connection ends.
+            421 => self.server.refuse(reply),
+            _ => self.server.submitted(monotonic(), SubmitResult::Refused(reply)),
+        }
+    }
+
+    fn refusal(
+        &self,
+        manners: &Manners,
+        from: &ReversePath,
+        to: Option<&Address>,
+    ) -> Option<Reply> {
+        let percent = manners.settings.refused_percent;
+        if percent == 0 {
+            return None;
+        }
+        let letter = Letter {
+            client: self.client,
+            server: manners.host_name.clone(),
+            sender: from.to_string(),
+            local: to.map(|to| to.local().to_owned()).unwrap_or_default(),
+            domain: to.map(|to| to.domain().to_owned()).unwrap_or_default(),
+        };
+        let reply = manners.refusals.of(percent, rand::random(), &letter)?;
+        if manners.settings.logs_refusals {
+            let Letter { client, sender, local, domain, .. } = letter;
+            let code = reply.code();
+            info!("dummy smtp: refused <{sender}> to <{local}@{domain}> from {client}: {code}");
+        }
+        Some(reply)
+    }
+
+    /// Keeps the lease at what the machine holds; without room, the message is let go.
+    fn account(&mut self) {
+        if !self.lease.resize(self.server.held_bytes() as u64, MAX_HELD_BYTES) {
+            self.server.shed();
+            self.lease.resize(0, MAX_HELD_BYTES);
+        }
+    }
+
+    /// Sends what there is to say, after the time that a distant server would take.
+    async fn answer(&mut self, stream: &mut TcpStream) -> io::Result<()> {
+        if self.output.is_empty() {
+            return Ok(());
+        }
+        let latency = self.service.manners().settings.latency;
+        if !latency.is_zero() {
+            tokio::time::sleep(latency).await;
+        }
+        timeout(WRITE_TIMEOUT, stream.write_all(&self.output)).await??;
+        self.output.clear();
+        Ok(())
+    }
+
+    /// Waits for input, or the deadline.
+    async fn listen(&mut self, stream: &mut TcpStream) -> io::Result<()> {
+        let gone = || io::Error::from(ErrorKind::UnexpectedEof);
+        // The client's time begins when it has the answer.
+        let latency = self.service.manners().settings.latency;
+        let deadline = self.server.deadline().ok_or_else(gone)? + latency;
+        self.input.reserve(READ_BYTES);
+        let room = MAX_BUFFERED_BYTES - self.input.len();
+        let mut limited = (&mut self.input).limit(room);
+        match tokio::time::timeout_at(deadline.into(), stream.read_buf(&mut limited)).await {
+            Ok(read) => match read? {
+                0 => Err(gone()),
+                _ => Ok(()),
+            },
+            Err(_) => {
+                self.server.timed_out();
+                Ok(())
+            }
+        }
+    }
+}

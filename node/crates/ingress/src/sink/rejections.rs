@@ -1,0 +1,153 @@
+//! Which messages the dummy service refuses, and with which words. Pure: chance is an argument.
+
+use std::net::IpAddr;
+
+use convoy_smtp::reply::Reply;
+
+/// What a line of the file may begin with: replies that are chosen by chance.
+const BY_CHANCE: &str = "random_bounce:";
+/// Most replies of a file; what is beyond is not used.
+const MAX_REPLIES: usize = 10_000;
+
+/// Replies for want of a file: two that last, two that pass.
+const BUILT_IN: &str = "550 5.1.1 <RCPT_USER>@<RCPT_DOMAIN>: no such user\n\
+                        554 5.7.1 message looks like spam\n\
+                        452 4.2.2 <RCPT_USER>@<RCPT_DOMAIN>: mailbox full\n\
+                        451 4.7.1 try again later\n";
+
+/// Replies with which mail is refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusals(Vec<Refusal>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Refusal {
+    code: u16,
+    /// With its enhanced code, if it has one.
+    text: String,
+}
+
+/// What replies repeat of a message.
+pub(super) struct Letter {
+    pub(super) client: IpAddr,
+    pub(super) server: String,
+    pub(super) sender: String,
+    pub(super) local: String,
+    pub(super) domain: String,
+}
+
+impl Default for Refusals {
+    fn default() -> Self {
+        Self::read(BUILT_IN).0
+    }
+}
+
+impl Refusals {
+    /// Reads the text of a `dummy-smtp-blacklist`, a reply a line. Gives how many lines are none,
+    /// too; empty lines and comments do not count.
+    #[must_use]
+    pub fn read(text: &str) -> (Self, usize) {
+        let lines = text.lines().map(str::trim);
+        let lines: Vec<_> = lines.filter(|l| !l.is_empty() && !l.starts_with('#')).collect();
+        let replies: Vec<_> = lines.iter().filter_map(|line| refusal(line)).collect();
+        let odd = lines.len() - replies.len();
+        (Self(replies.into_iter().take(MAX_REPLIES).collect()), odd)
+    }
+
+    /// Is there none?
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The refusal of a message, if it is one of the share of `percent`. Any `chance` is as likely as
+    /// another.
+    pub(super) fn of(&self, percent: u32, chance: u32, letter: &Letter) -> Option<Reply> {
+        if chance % 100 >= percent || self.0.is_empty() {
+            return None;
+        }
+        let at = usize::try_from(chance / 100).unwrap_or_default() % self.0.len();
+        let Refusal { code, text } = &self.0[at];
+        Some(Reply::plain(*code, letter.fill(text)))
+    }
+}
+
+impl Letter {
+    /// Puts what is known into the places that files made for PowerMTA have. The others stay.
+    fn fill(&self, text: &str) -> String {
+        text.replace("<SENDER_IPADDRESS>", &self.client.to_string())
+            .replace("<RCPT_SERVER>", &self.server)
+            .replace("<RCPT_USER>", &self.local)
+            .replace("<RCPT_DOMAIN>", &self.domain)
+            .replace("<ORIG>", &self.sender)
+    }
+}
+
+/// `random_bounce:CODE TEXT` or `CODE TEXT`. Only 4xx and 5xx refuse anything.
+fn refusal(line: &str) -> Option<Refusal> {
+    let line = line.strip_prefix(BY_CHANCE).unwrap_or(line);
+    let (code, text) = line.split_once(' ').unwrap_or((line, "refused"));
+    let code = code.parse::<u16>().ok().filter(|code| (400..600).contains(code))?;
+    Some(Refusal { code, text: text.to_owned() })
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+
+    use super::*;
+
+    fn letter() -> Letter {
+        Letter {
+            client: [192, 0, 2, 1].into(),
+            server: "mx.example".to_owned(),
+            sender: "news@a.example".to_owned(),
+            local: "ann".to_owned(),
+            domain: "b.example".to_owned(),
+        }
+    }
+
+    fn words(reply: Option<Reply>) -> Option<String> {
+        let mut line = BytesMut::new();
+        reply?.write(&mut line);
+        Some(String::from_utf8_lossy(&line).trim_end().to_owned())
+    }
+
+    #[test]
+    fn replies_are_read_and_filled_in() {
+        for (line, expected) in [
+            ("random_bounce:550 5.1.1 no such user", Some("550 5.1.1 no such user")),
+            (
+                "452 4.2.2 <<RCPT_USER>@<RCPT_DOMAIN>>: full",
+                Some("452 4.2.2 <ann@b.example>: full"),
+            ),
+            (
+                "554 <RCPT_SERVER>: <ORIG> from [<SENDER_IPADDRESS>], <HEXDUMP>",
+                Some("554 mx.example: news@a.example from [192.0.2.1], <HEXDUMP>"),
+            ),
+            ("421", Some("421 refused")),
+            ("250 ok", None),
+            ("other_bounce:550 no", None),
+            ("600 no", None),
+        ] {
+            let (refusals, odd) = Refusals::read(&format!("# a comment\n\n{line}\n"));
+            assert_eq!(odd, usize::from(expected.is_none()), "{line}");
+            assert_eq!(words(refusals.of(100, 7, &letter())).as_deref(), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_share_is_refused_with_each_of_the_replies() {
+        let refusals = Refusals::default();
+        for (percent, expected) in [(0, 0), (4, 40), (100, 1000)] {
+            let refused = (0..1000).filter_map(|n| refusals.of(percent, n, &letter())).count();
+            assert_eq!(refused, expected, "{percent}");
+        }
+        let mut codes: Vec<_> = (0..400)
+            .step_by(100)
+            .filter_map(|n| refusals.of(1, n, &letter()))
+            .map(|reply| reply.code())
+            .collect();
+        codes.sort_unstable();
+        assert_eq!(codes, [451, 452, 550, 554]);
+    }
+}

@@ -1,0 +1,480 @@
+//! One connection: the socket, TLS, and the loop that drives the machine.
+//!
+//! Owns the buffers and the time; knows no SMTP.
+
+mod reload;
+mod stream;
+mod submit;
+
+use std::io;
+use std::mem::MaybeUninit;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use bytes::{Buf, BufMut, BytesMut};
+use convoy_base::clock::lazy_timer::{Alarm, within};
+use convoy_base::clock::{Timestamp, monotonic};
+use convoy_config::settings::Config;
+use convoy_smtp::sasl::Credentials;
+use convoy_smtp::server::{Action, AuthResult, LogLine, MIN_BUFFER_BYTES, Server, Tls};
+use convoy_tls::cert::summary;
+use convoy_tls::connector::verify::Verdict;
+use convoy_tls::suite::openssl_names::Negotiated;
+use futures_util::FutureExt;
+use rustls::HandshakeKind;
+use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio_rustls::server::TlsStream;
+use tracing::{info, warn};
+
+use self::stream::Wire;
+use super::handshake;
+use super::listener::{FULL, ListenerState, refusal};
+use super::proxy_protocol::{Ends, HEADER_TIMEOUT, NoHeader};
+use crate::admission::{ByteLease, ConnectionPermit};
+use crate::context::{Phase, Shared, Unconfirmed};
+use crate::policy::auth::{self, FAILURE_DELAY};
+use crate::policy::sender_checks::Findings;
+
+/// A client that does not take its replies for so long is given up.
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a text waits for others at most. Clients wait three minutes for a write (RFC 5321 4.5.3.2.5).
+const GIVE_WAY: Duration = Duration::from_secs(30);
+/// Bytes read and not taken by the machine yet.
+pub(crate) const MAX_BUFFERED_BYTES: usize = 32 * 1024;
+/// Bytes read at a time.
+pub(crate) const READ_BYTES: usize = 16 * 1024;
+/// Bytes taken from the socket at a time below TLS. The library itself asks for 4 KiB, which would be
+/// several system calls for most messages, and a thousand for a long one.
+const RECORD_BYTES: usize = 32 * 1024;
+/// Replies collected before they are sent.
+pub(crate) const MAX_UNSENT_BYTES: usize = 16 * 1024;
+/// After the last reply, what the client still sends is read for so long and so far, so that the
+/// reply is not lost by a reset.
+const LINGER: Duration = Duration::from_secs(1);
+const MAX_LINGER_BYTES: usize = 256 * 1024;
+
+const _: () = assert!(MAX_BUFFERED_BYTES > MIN_BUFFER_BYTES);
+
+/// What TLS runs over.
+type Socket = BufReader<TcpStream>;
+
+/// A connection as it was accepted.
+pub(crate) struct Accepted {
+    pub(crate) stream: std::net::TcpStream,
+    pub(crate) peer: SocketAddr,
+    pub(crate) listener: Arc<ListenerState>,
+    /// Where the listener is what it has become since.
+    pub(crate) place: Arc<ArcSwap<ListenerState>>,
+    pub(crate) permit: ConnectionPermit,
+}
+
+/// Why a conversation over one stream ended.
+enum End {
+    /// The machine has ended the session.
+    Closed,
+    /// The client is gone.
+    Lost,
+    /// The client waits for a handshake.
+    StartTls,
+}
+
+/// What a step of the loop gave.
+enum Step {
+    On,
+    End(End),
+}
+
+struct Connection {
+    shared: Arc<Shared>,
+    /// That of the configuration below.
+    generation: u64,
+    config: Arc<Config>,
+    listener: Arc<ListenerState>,
+    place: Arc<ArcSwap<ListenerState>>,
+    number: u64,
+    client: IpAddr,
+    local: SocketAddr,
+    server: Server,
+    phase: watch::Receiver<Phase>,
+    alarm: Alarm,
+    input: BytesMut,
+    output: BytesMut,
+    lease: ByteLease,
+    /// The message whose `250` the client may not have seen.
+    unconfirmed: Option<Unconfirmed>,
+    /// Of who sends the message that was begun last.
+    findings: Findings,
+    received_bytes: u64,
+    sent_bytes: u64,
+}
+
+/// Serves a client until the connection ends.
+pub(crate) async fn serve(shared: Arc<Shared>, accepted: Accepted) {
+    let Accepted { stream, peer, listener, place, mut permit } = accepted;
+    let Ok(mut stream) = TcpStream::from_std(stream) else { return };
+    // Replies are short and waited for. A socket that refuses this works, only more slowly.
+    let _ = stream.set_nodelay(true);
+    let Some(ends) = ends(&mut stream, peer, &listener).await else { return };
+    if ends.proxy.is_some() && !shared.has_place(&listener.settings, ends.client, &mut permit) {
+        // As good as it gets: whoever expects TLS, or reads late, sees the connection closed.
+        let _ = stream.try_write(&refusal(FULL));
+        return;
+    }
+    let has_spoken = has_spoken(&stream);
+    let mut connection = Connection::new(shared, place, ends);
+    let log = connection.server.settings().log_connections;
+    let number = connection.number;
+    let Ends { client, local, proxy } = ends;
+    if log {
+        let by = proxy.map(|proxy| format!(" by proxy {proxy}")).unwrap_or_default();
+        info!("({number}) connection from {client}{by} on {local}");
+    }
+    connection.run(stream, has_spoken).await;
+    if let Some(lost) = connection.unconfirmed.take() {
+        connection.shared.remember(lost);
+    }
+    if log {
+        let (received, sent) = (connection.received_bytes, connection.sent_bytes);
+        info!("({number}) closed {client} in={received} out={sent}");
+    }
+    drop(permit);
+}
+
+/// Who is connected to what: by the socket, or by the header that a proxy sends. None when there
+/// should be a header and is none.
+async fn ends(stream: &mut TcpStream, peer: SocketAddr, listener: &ListenerState) -> Option<Ends> {
+    let local = stream.local_addr().ok()?;
+    if listener.settings.proxies.is_none() {
+        return Some(Ends::of_socket(peer, local));
+    }
+    match Ends::of_header(stream, peer, local, HEADER_TIMEOUT).await {
+        Ok(ends) => Some(ends),
+        Err(NoHeader::Nothing) => None,
+        Err(reason) => {
+            warn!("closed the connection of proxy {peer} on {local}: {reason}");
+            None
+        }
+    }
+}
+
+/// Has the client sent something already? Asked of the system: the runtime may not have looked at
+/// the socket since.
+fn has_spoken(stream: &TcpStream) -> bool {
+    matches!(SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]), Ok(1))
+}
+
+impl Connection {
+    fn new(shared: Arc<Shared>, place: Arc<ArcSwap<ListenerState>>, ends: Ends) -> Self {
+        let Ends { client, local, proxy: _ } = ends;
+        // Asked first: what comes between the two is followed later.
+        let generation = shared.generation();
+        let (config, listener) = (shared.config.load_full(), place.load_full());
+        let setup = reload::setup(&config, &listener, client);
+        Self {
+            number: shared.next_connection(),
+            client,
+            local,
+            server: Server::new(monotonic(), setup),
+            phase: shared.phase.clone(),
+            alarm: Alarm::default(),
+            input: BytesMut::new(),
+            output: BytesMut::new(),
+            lease: shared.admission.lease(),
+            unconfirmed: None,
+            findings: Findings::default(),
+            received_bytes: 0,
+            sent_bytes: 0,
+            shared,
+            generation,
+            config,
+            listener,
+            place,
+        }
+    }
+
+    async fn run(&mut self, mut stream: TcpStream, has_spoken: bool) {
+        if self.listener.settings.immediate_tls {
+            let Some((mut stream, tls)) = self.handshake(stream).await else { return };
+            self.server.tls_from_start(monotonic(), tls);
+            let end = self.open(&mut stream, false).await;
+            return self.finish(&mut stream, end).await;
+        }
+        match self.open(&mut stream, has_spoken).await {
+            End::StartTls => {
+                let Some((mut stream, tls)) = self.handshake(stream).await else { return };
+                self.server.tls_started(monotonic(), tls);
+                let end = self.converse(&mut stream).await;
+                self.finish(&mut stream, end).await;
+            }
+            end @ (End::Closed | End::Lost) => self.finish(&mut stream, end).await,
+        }
+    }
+
+    /// Greets, unless the client has spoken already, and converses.
+    async fn open<S: Wire>(&mut self, stream: &mut S, has_spoken: bool) -> End {
+        self.input.reserve(READ_BYTES);
+        // Within TLS, what came with the handshake is known at once.
+        match stream.read_buf(&mut self.input).now_or_never() {
+            None if has_spoken => {}
+            None => self.server.greet(monotonic()),
+            Some(Ok(n)) if n > 0 => self.received_bytes += n as u64,
+            Some(_) => return End::Lost,
+        }
+        if *self.phase.borrow_and_update() != Phase::Running {
+            self.server.drain();
+        }
+        self.converse(stream).await
+    }
+
+    /// Drives the machine until the session ends or the stream has to change.
+    async fn converse<S: Wire>(&mut self, stream: &mut S) -> End {
+        loop {
+            while let Some(action) = self.server.poll() {
+                if let Step::End(end) = self.act(stream, action).await {
+                    return end;
+                }
+            }
+            if !self.input.is_empty() {
+                self.follow();
+                let conditions = self.shared.conditions(&self.config, self.server.settings());
+                self.server.set_conditions(conditions);
+                let taken = self.server.receive(monotonic(), &self.input);
+                if taken > 0 {
+                    self.input.advance(taken);
+                    self.account();
+                    continue;
+                }
+            }
+            if self.output.has_remaining() && self.flush(stream).await.is_err() {
+                return End::Lost;
+            }
+            if let Step::End(end) = self.wait(stream).await {
+                return end;
+            }
+        }
+    }
+
+    /// Keeps the lease at what the machine holds; without room, what is not complete is let go.
+    fn account(&mut self) {
+        let max = self.server.settings().share_of(self.config.server.max_bytes_in_flight);
+        if !self.lease.resize(self.server.held_bytes() as u64, max) {
+            self.server.shed();
+            self.lease.resize(self.server.held_bytes() as u64, max);
+        }
+        // The client was there when it was answered, and goes on: so it has the answer.
+        if let Some(known) = self.unconfirmed.take() {
+            self.shared.confirmed(known);
+        }
+    }
+
+    async fn act<S: Wire>(&mut self, stream: &mut S, action: Action) -> Step {
+        match action {
+            Action::Log(line) => self.log(&line),
+            Action::Send(bytes) => {
+                self.output.extend_from_slice(&bytes);
+                if self.output.len() >= MAX_UNSENT_BYTES && self.flush(stream).await.is_err() {
+                    return Step::End(End::Lost);
+                }
+            }
+            Action::StartTls => {
+                let sent = self.flush(stream).await;
+                return Step::End(if sent.is_ok() { End::StartTls } else { End::Lost });
+            }
+            Action::Authenticate(credentials) => {
+                let result = self.authenticate(&credentials).await;
+                self.server.authenticated(monotonic(), result);
+            }
+            Action::Check(mut claim) => {
+                if self.flush(stream).await.is_err() {
+                    return Step::End(End::Lost);
+                }
+                let refusal = self.check(&mut claim).await;
+                self.server.checked(monotonic(), refusal);
+            }
+            Action::Submit(incoming) => {
+                if self.flush(stream).await.is_err() {
+                    return Step::End(End::Lost);
+                }
+                self.submit(stream, incoming).await;
+            }
+            Action::SubmitMerge(batch) => {
+                if self.flush(stream).await.is_err() {
+                    return Step::End(End::Lost);
+                }
+                self.submit_merge(stream, *batch).await;
+            }
+            Action::Close => {
+                let sent = self.flush(stream).await;
+                return Step::End(if sent.is_ok() { End::Closed } else { End::Lost });
+            }
+        }
+        Step::On
+    }
+
+    /// Waits for input, the deadline, or the node's stop.
+    async fn wait<S: Wire>(&mut self, stream: &mut S) -> Step {
+        self.input.reserve(READ_BYTES);
+        let room = MAX_BUFFERED_BYTES - self.input.len();
+        let deadline = self.server.deadline();
+        let is_amid_text = self.server.is_amid_text();
+        let settings = self.server.settings();
+        let max = settings.share_of(self.config.server.max_bytes_in_flight);
+        // The client must not be taken for slow because it was kept waiting.
+        let patience = GIVE_WAY.min(settings.smtp_data_timeout / 2);
+        let mut limited = (&mut self.input).limit(room);
+        let read = async {
+            if is_amid_text {
+                self.lease.give_way(max, patience).await;
+                match stream.read_buf(&mut limited).now_or_never() {
+                    Some(read) => return read,
+                    None => stream.acknowledge(),
+                }
+            }
+            stream.read_buf(&mut limited).await
+        };
+        tokio::select! {
+            read = read => match read {
+                Ok(n) if n > 0 => self.received_bytes += n as u64,
+                Ok(_) | Err(_) => return Step::End(End::Lost),
+            },
+            () = self.alarm.until(deadline) => self.server.timed_out(),
+            changed = self.phase.changed() => {
+                let phase = *self.phase.borrow_and_update();
+                if changed.is_err() || phase == Phase::Ending {
+                    return Step::End(End::Lost);
+                }
+                if phase != Phase::Running {
+                    self.server.drain();
+                }
+            }
+        }
+        Step::On
+    }
+
+    async fn flush<S: AsyncWrite + Unpin>(&mut self, stream: &mut S) -> io::Result<()> {
+        if self.output.is_empty() {
+            return Ok(());
+        }
+        let write = async {
+            stream.write_all(&self.output).await?;
+            stream.flush().await
+        };
+        within(WRITE_TIMEOUT, write).await??;
+        self.sent_bytes += self.output.len() as u64;
+        self.output.clear();
+        Ok(())
+    }
+
+    /// Ends the stream so that the last reply arrives.
+    async fn finish<S: AsyncRead + AsyncWrite + Unpin>(&mut self, stream: &mut S, end: End) {
+        match end {
+            End::Lost | End::StartTls => {}
+            End::Closed => {
+                let farewell = async {
+                    stream.shutdown().await?;
+                    let mut rest = [0; 1024];
+                    let mut left = MAX_LINGER_BYTES;
+                    while left > 0 {
+                        match stream.read(&mut rest).await? {
+                            0 => break,
+                            n => left = left.saturating_sub(n),
+                        }
+                    }
+                    io::Result::Ok(())
+                };
+                // Whether it works out is no more of interest: the session is over.
+                let _ = tokio::time::timeout(LINGER, farewell).await;
+            }
+        }
+    }
+
+    async fn authenticate(&self, credentials: &Credentials) -> AuthResult {
+        let rate = self.server.settings().max_auth_failure_rate;
+        let failures = &self.shared.failures;
+        if failures.locked(monotonic(), self.client, rate) {
+            tokio::time::sleep(FAILURE_DELAY).await;
+            return AuthResult::Locked;
+        }
+        match auth::prove(&self.config, credentials) {
+            Some(user) => {
+                let source = self.listener.settings.source.as_deref();
+                let identity = auth::identity(&self.config, self.client, source, user);
+                AuthResult::Accepted(identity)
+            }
+            None => {
+                failures.count(monotonic(), self.client, rate);
+                tokio::time::sleep(FAILURE_DELAY).await;
+                AuthResult::Refused
+            }
+        }
+    }
+
+    fn log(&self, line: &LogLine) {
+        match line {
+            LogLine::Received(text) => info!("({}) >>> {text}", self.number),
+            LogLine::Sent(text) => info!("({}) <<< {text}", self.number),
+        }
+    }
+
+    /// The handshake. None when it fails: nothing is ever sent on that connection again.
+    async fn handshake(&self, stream: TcpStream) -> Option<(TlsStream<Socket>, Tls)> {
+        let setup = self.listener.tls.as_ref()?;
+        let socket = BufReader::with_capacity(RECORD_BYTES, stream);
+        match handshake::accept(&self.shared, &setup.config, self.client, socket).await {
+            Ok(stream) => {
+                let tls = self.describe(&stream)?;
+                let resumed = stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed);
+                self.shared.counters.encrypted(&tls.protocol, &tls.cipher, resumed);
+                Some((stream, tls))
+            }
+            Err(failed) => {
+                if self.server.settings().log_tls {
+                    info!("({}) tls:handshake failed: {failed}", self.number);
+                }
+                None
+            }
+        }
+    }
+
+    fn describe(&self, stream: &TlsStream<Socket>) -> Option<Tls> {
+        let setup = self.listener.tls.as_ref()?;
+        let (_, connection) = stream.get_ref();
+        let negotiated = Negotiated::of(connection)?;
+        let presented = connection.peer_certificates();
+        let now = Duration::from_millis(Timestamp::now().as_millis());
+        let now = rustls_pki_types::UnixTime::since_unix_epoch(now);
+        let judged = setup.authorities.judge(presented, now);
+        let first = presented.and_then(<[_]>::first);
+        let verified = judged.verdict >= Verdict::Trusted;
+        if self.server.settings().log_tls {
+            info!("({}) tls:{}", self.number, negotiated.summary());
+            if let Some(first) = first {
+                info!("({}) tls:{}", self.number, summary::log_line(first, verified));
+            }
+            if let Some(words) = judged.words {
+                let why = judged.fault.map(|fault| format!(": {fault}")).unwrap_or_default();
+                info!("({}) tls:client certificate {words}{why}", self.number);
+            }
+        }
+        let users = self.shared.certificate_users.load();
+        let user = first
+            .filter(|_| judged.in_force)
+            .and_then(|der| self.config.users.get(users.user(der)?));
+        if let Some(user) = user.filter(|_| self.server.settings().log_tls) {
+            info!("({}) tls:client certificate is that of user {}", self.number, user.name);
+        }
+        let source = self.listener.settings.source.as_deref();
+        Some(Tls {
+            protocol: negotiated.info.protocol,
+            cipher: negotiated.info.cipher,
+            client_certificate: judged.words.map(str::to_owned),
+            certificate_user: user
+                .map(|user| auth::identity(&self.config, self.client, source, user)),
+        })
+    }
+}

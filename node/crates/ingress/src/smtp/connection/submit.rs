@@ -1,0 +1,158 @@
+//! What a client has sent goes to the queue, and the answer back to the machine.
+
+use std::time::Duration;
+
+use bytes::BufMut as _;
+use convoy_base::clock::monotonic;
+use convoy_config::settings::InboundChecks;
+use convoy_message::address::ReversePath;
+use convoy_smtp::merge::{Batch, Posting, with_return_paths};
+use convoy_smtp::reply::Reply;
+use convoy_smtp::server::{Claim, HEADROOM_BYTES, Incoming, SubmitResult};
+use tokio::io::AsyncReadExt as _;
+use tracing::info;
+
+use super::stream::Wire;
+use super::{Connection, MAX_BUFFERED_BYTES, READ_BYTES};
+use crate::admission::ByteLease;
+use crate::context::Submitted;
+use crate::policy::sender_checks::Findings;
+use crate::submission::qualify::complete;
+use crate::submission::{Entrance, Passage};
+
+/// Bytes of a message that `log-data` shows.
+const MAX_LOGGED_BYTES: usize = 64 * 1024;
+/// How long to wait for what has come to the socket, which may be half of a record of TLS.
+const LOOK: Duration = Duration::from_millis(1);
+
+impl Connection {
+    /// Looks at who sends; gives the reply if that is not to be taken.
+    pub(super) async fn check(&mut self, claim: &mut Claim) -> Option<Reply> {
+        if let ReversePath::Address(sender) = &mut claim.sender {
+            complete(&self.config, &claim.settings, sender);
+        }
+        let (findings, refusal) = self.shared.checks.sender(claim, self.client).await;
+        self.log_findings(&findings);
+        self.findings = findings;
+        refusal
+    }
+
+    /// What was found out about who sends the message at hand; none where nothing is looked at.
+    fn take_findings(&mut self, checks: &InboundChecks) -> Option<Findings> {
+        if !checks.any() {
+            return None;
+        }
+        let found = std::mem::take(&mut self.findings);
+        // Whoever has logged in since may have begun this message without a look at it.
+        let mut findings = if checks.of_senders() { found } else { Findings::default() };
+        findings.speakers = self.shared.speakers(&self.config);
+        Some(findings)
+    }
+
+    fn log_findings(&self, findings: &Findings) {
+        findings.lines().iter().for_each(|line| info!("({}) {line}", self.number));
+    }
+
+    /// Stores a message; one for each recipient where they get return paths of their own (`VERP`,
+    /// `verp-default`).
+    pub(super) async fn submit<S: Wire>(&mut self, stream: &mut S, mut incoming: Box<Incoming>) {
+        if incoming.settings.log_data {
+            self.log_text(&incoming.body[HEADROOM_BYTES..]);
+        }
+        let mut findings = self.take_findings(&incoming.settings.checks);
+        if let (Some(findings), Some(check)) = (&mut findings, incoming.settings.checks.dkim) {
+            let signers =
+                self.shared.checks.signatures(check, self.client, &mut incoming.body).await;
+            self.log_findings(&signers);
+            findings.add(signers);
+        }
+        let incoming = match with_return_paths(incoming) {
+            Posting::Whole(whole) => *whole,
+            Posting::Each(batch) => return self.submit_each(stream, &batch, findings).await,
+        };
+        let lease = self.take_lease();
+        let (shared, passage, findings) = (&self.shared, self.passage(), findings.as_ref());
+        let submitted = shared.submit(&self.config, passage, incoming, lease, findings).await;
+        self.answer(stream, submitted).await;
+    }
+
+    /// Stores the messages of a mail merge.
+    pub(super) async fn submit_merge<S: Wire>(&mut self, stream: &mut S, batch: Batch) {
+        if batch.settings.log_data {
+            batch.parts.values().for_each(|part| self.log_text(part));
+        }
+        let findings = self.take_findings(&batch.settings.checks);
+        self.submit_each(stream, &batch, findings).await;
+    }
+
+    async fn submit_each<S: Wire>(
+        &mut self,
+        stream: &mut S,
+        batch: &Batch,
+        findings: Option<Findings>,
+    ) {
+        let text = self.take_lease();
+        let (shared, passage, findings) = (&self.shared, self.passage(), findings.as_ref());
+        let submitted = shared.submit_merge(&self.config, passage, batch, &text, findings).await;
+        self.answer(stream, submitted).await;
+    }
+
+    fn passage(&self) -> Passage {
+        let local = self.local.ip().to_canonical();
+        Passage { entrance: Entrance::Smtp, client: self.client, local }
+    }
+
+    /// Has the client gone while its mail was stored? Its end is behind all that it has sent ahead, which
+    /// is read for that as far as there is room.
+    async fn has_hung_up<S: Wire>(&mut self, stream: &mut S) -> bool {
+        while self.input.len() < MAX_BUFFERED_BYTES && stream.has_news() {
+            self.input.reserve(READ_BYTES);
+            let room = MAX_BUFFERED_BYTES - self.input.len();
+            let mut limited = (&mut self.input).limit(room);
+            match tokio::time::timeout(LOOK, stream.read_buf(&mut limited)).await {
+                Err(_) => return false,
+                Ok(Ok(n)) if n > 0 => self.received_bytes += n as u64,
+                Ok(_) => return true,
+            }
+        }
+        false
+    }
+
+    /// What stands for a message that the machine has given away.
+    fn take_lease(&mut self) -> ByteLease {
+        let fresh = self.shared.admission.lease();
+        std::mem::replace(&mut self.lease, fresh)
+    }
+
+    /// Lets the machine answer, and finds out whether the answer will arrive, as far as can be seen.
+    async fn answer<S: Wire>(&mut self, stream: &mut S, submitted: Submitted) {
+        let result = match submitted {
+            Submitted::Stored { id, unconfirmed } => {
+                self.unconfirmed = unconfirmed;
+                SubmitResult::Accepted(id)
+            }
+            Submitted::Refused(reply) => SubmitResult::Refused(reply),
+        };
+        self.server.submitted(monotonic(), result);
+        let Some(known) = self.unconfirmed else { return };
+        if self.has_hung_up(stream).await {
+            // That it has sent QUIT ahead does not say that it has the answer. What it sends again is the
+            // same. Who has only ended its own side still reads the answer.
+            self.unconfirmed = None;
+            self.shared.remember(known);
+        } else if !known.is_named {
+            // Many clients hang up behind the answer, and may send the same again on purpose: only a
+            // `Message-ID` tells that from a repetition.
+            self.unconfirmed = None;
+            self.shared.confirmed(known);
+        }
+    }
+
+    fn log_text(&self, text: &[u8]) {
+        let shown = &text[..text.len().min(MAX_LOGGED_BYTES)];
+        for line in String::from_utf8_lossy(shown).lines() {
+            let line = line.replace(char::is_control, "?");
+            info!("({}) >>> {line}", self.number);
+        }
+    }
+}

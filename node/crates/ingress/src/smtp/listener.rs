@@ -1,0 +1,265 @@
+//! One listening socket: an actor that accepts and hands connections to the arbiters.
+//!
+//! Owns the accepting side of the socket and whose turn it is. Takes [`Stop`] and
+//! [`Reconfigured`]; sends nothing: each connection is a task of its own.
+
+use std::net::{SocketAddr, TcpListener as StdListener};
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{
+    Actor, ActorContext, AsyncContext, Context, Handler, Message, SpawnHandle, WrapFuture,
+};
+use actix_rt::ArbiterHandle;
+use arc_swap::ArcSwap;
+use convoy_base::descriptors::{self, Consumer};
+use convoy_config::settings::SmtpListener;
+use convoy_smtp::reply::Reply;
+use convoy_tls::acceptor::Acceptance;
+use socket2::{Domain, Protocol, Socket, Type};
+use tokio::net::TcpListener;
+use tracing::{info, warn};
+
+use super::connection::{self, Accepted};
+use crate::admission::ConnectionPermit;
+use crate::context::Shared;
+use crate::http;
+
+/// Connections that the system holds until they are accepted.
+const BACKLOG: i32 = 1024;
+/// There is no place for a client.
+pub(crate) const FULL: &str = "too many connections, try again later";
+/// Pause after accepting failed, for instance for want of file descriptors.
+pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// How often it is looked whether a place is free that a client waits for.
+pub(crate) const SLOT_STEP: Duration = Duration::from_millis(10);
+
+/// A protocol for submitting mail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Speech {
+    Smtp,
+    /// Within TLS from the start.
+    Http,
+}
+
+impl Speech {
+    /// As certificates are listed under it.
+    pub(crate) const fn word(self) -> &'static str {
+        match self {
+            Self::Smtp => "smtp",
+            Self::Http => "api",
+        }
+    }
+}
+
+/// What a listener is configured to be. A reload replaces it as a whole; connections follow from one
+/// message to the next.
+pub(crate) struct ListenerState {
+    /// What its clients speak.
+    pub(crate) speech: Speech,
+    pub(crate) settings: SmtpListener,
+    pub(crate) tls: Option<Arc<Acceptance>>,
+}
+
+/// Opens a listening socket. IPv4 and IPv6 stay apart, so that `0.0.0.0` and `[::]` can both be
+/// configured with the same port.
+pub fn bind(address: SocketAddr) -> std::io::Result<StdListener> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+    if address.is_ipv6() {
+        socket.set_only_v6(true)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
+}
+
+/// The actor. It can be made again from the same arguments: the socket is shared with its maker.
+pub(crate) struct Listener {
+    socket: Arc<StdListener>,
+    state: Arc<ArcSwap<ListenerState>>,
+    shared: Arc<Shared>,
+    arbiters: Arc<[ArbiterHandle]>,
+    accepting: Option<SpawnHandle>,
+}
+
+impl Listener {
+    pub(crate) fn new(
+        socket: Arc<StdListener>,
+        state: Arc<ArcSwap<ListenerState>>,
+        shared: Arc<Shared>,
+        arbiters: Arc<[ArbiterHandle]>,
+    ) -> Self {
+        Self { socket, state, shared, arbiters, accepting: None }
+    }
+}
+
+impl Actor for Listener {
+    type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Self::Context) {
+        let socket = self.socket.try_clone().and_then(TcpListener::from_std);
+        let socket = match socket {
+            Ok(socket) => socket,
+            Err(error) => {
+                warn!("a listening socket cannot be used: {error}");
+                return context.stop();
+            }
+        };
+        let acceptor = Acceptor {
+            socket,
+            state: Arc::clone(&self.state),
+            shared: Arc::clone(&self.shared),
+            arbiters: Arc::clone(&self.arbiters),
+        };
+        self.accepting = Some(context.spawn(acceptor.run().into_actor(self)));
+    }
+}
+
+/// Accept no more.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct Stop;
+
+impl Handler<Stop> for Listener {
+    type Result = ();
+
+    fn handle(&mut self, _stop: Stop, context: &mut Self::Context) {
+        if let Some(accepting) = self.accepting.take() {
+            context.cancel_future(accepting);
+        }
+        context.stop();
+    }
+}
+
+/// The accept loop.
+struct Acceptor {
+    socket: TcpListener,
+    state: Arc<ArcSwap<ListenerState>>,
+    shared: Arc<Shared>,
+    arbiters: Arc<[ArbiterHandle]>,
+}
+
+impl Acceptor {
+    async fn run(self) {
+        self.shared.hold_ended().await;
+        for turn in (0..self.arbiters.len()).cycle() {
+            match self.socket.accept().await {
+                Ok((stream, peer)) => {
+                    if let Ok(stream) = stream.into_std() {
+                        self.hand_over(stream, peer, turn).await;
+                    }
+                }
+                Err(error) => {
+                    warn!("accepting a connection failed: {error}");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    async fn hand_over(&self, stream: std::net::TcpStream, peer: SocketAddr, turn: usize) {
+        let Some((listener, permit)) = self.admitted(&stream, peer).await else { return };
+        let speech = listener.speech;
+        let place = Arc::clone(&self.state);
+        let accepted = Accepted { stream, peer, listener, place, permit };
+        let shared = Arc::clone(&self.shared);
+        let serve = move || {
+            match speech {
+                Speech::Smtp => actix_rt::spawn(connection::serve(shared, accepted)),
+                Speech::Http => actix_rt::spawn(http::serve(shared, accepted)),
+            };
+        };
+        if !self.arbiters[turn].spawn_fn(serve) {
+            warn!("a thread for connections has ended; a connection was dropped");
+        }
+    }
+
+    /// A place for a client, and what the listener is as it gets it; none for a client that was turned
+    /// away. Where one waits for its place, those behind it do, too: nobody else is accepted meanwhile.
+    async fn admitted(
+        &self,
+        stream: &std::net::TcpStream,
+        peer: SocketAddr,
+    ) -> Option<(Arc<ListenerState>, ConnectionPermit)> {
+        loop {
+            // Anew each time: a reload may come while the client waits.
+            let listener = self.state.load_full();
+            let settings = &listener.settings;
+            if !self.is_welcome(settings, stream, peer) {
+                return None;
+            }
+            let Some(descriptor) = descriptors::try_lease(Consumer::Inbound) else {
+                self.shared.counters.refuse_connection();
+                turn_away(settings, stream, FULL);
+                return None;
+            };
+            let permit = self.slot(settings.awaits_slot).map(|permit| permit.with(descriptor));
+            if permit.is_none() && settings.awaits_slot {
+                tokio::time::sleep(SLOT_STEP).await;
+                continue;
+            }
+            let permit = permit.and_then(|mut permit| {
+                // Whom a proxy speaks for is known later.
+                let is_known = settings.proxies.is_none();
+                let client = peer.ip().to_canonical();
+                let has_place = !is_known || self.shared.has_place(settings, client, &mut permit);
+                has_place.then_some(permit)
+            });
+            if permit.is_none() {
+                turn_away(settings, stream, FULL);
+            }
+            return Some((listener, permit?));
+        }
+    }
+
+    /// Is anybody from there served now, if there is a place? Who is not has been told.
+    fn is_welcome(
+        &self,
+        settings: &SmtpListener,
+        stream: &std::net::TcpStream,
+        peer: SocketAddr,
+    ) -> bool {
+        if settings.proxies.as_ref().is_some_and(|proxies| !proxies.hold(peer.ip())) {
+            info!("refused {peer} on {}: it is no proxy-trusted-source", settings.address);
+            return false;
+        }
+        if self.shared.declines() {
+            turn_away(settings, stream, "this server takes no mail now, try another one");
+            return false;
+        }
+        true
+    }
+
+    /// A place, if one is free. Somebody who `waits` for it is not refused, and not counted so.
+    fn slot(&self, waits: bool) -> Option<ConnectionPermit> {
+        let total_max = self.shared.config.load().server.total_max_smtp_in;
+        let is_full = || self.shared.counters.figures().connections >= u64::from(total_max);
+        if waits && is_full() {
+            return None;
+        }
+        self.shared.admission.connection(total_max)
+    }
+}
+
+/// Says why, in clear only: a client that expects TLS understands nothing else.
+fn turn_away(settings: &SmtpListener, stream: &std::net::TcpStream, why: &'static str) {
+    if !settings.immediate_tls {
+        refuse(stream, why);
+    }
+}
+
+/// The only line that a client gets who is not served.
+pub(crate) fn refusal(why: &'static str) -> bytes::BytesMut {
+    let mut line = bytes::BytesMut::new();
+    Reply::new(421, 3, 2, why).write(&mut line);
+    line
+}
+
+/// Says that there is no place. The buffer of a new socket takes the line at once; if it does not,
+/// the client sees the connection closed, which says the same.
+pub(crate) fn refuse(mut stream: &std::net::TcpStream, why: &'static str) {
+    let _ = std::io::Write::write(&mut stream, &refusal(why));
+    let _ = stream.shutdown(std::net::Shutdown::Write);
+}

@@ -1,0 +1,481 @@
+//! From what a client sent to what the queue stores: trace fields, Convoy's own header fields,
+//! the queue of each recipient, the accounting rows of the reception.
+
+mod alias;
+mod bcc;
+pub(crate) mod dedup;
+mod header_options;
+mod logged;
+pub(crate) mod pseudo_queues;
+pub(crate) mod qualify;
+mod report_processor;
+pub(crate) mod vmta;
+pub(crate) mod warm_up;
+
+use std::net::IpAddr;
+
+use bytes::{Buf, Bytes, BytesMut};
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{DEFAULT_VMTA, MessageId, QueueName};
+use convoy_config::model::pattern_list::Letter;
+use convoy_config::model::pseudo_queues::Aside;
+use convoy_config::settings::{AddDate, Config, DsnReturn, SourceSettings};
+use convoy_dns::mx_cache::Exchangers;
+use convoy_mailauth::auth_results;
+use convoy_message::address::{Address, ReversePath};
+use convoy_message::headers::{Headers, limit_logged};
+use convoy_message::received::{self, Protocol, ReceivedFacts};
+use convoy_message::{
+    Envelope, Notify, Origin, Recipient, Record, RecordType, RequireTls, Ret, Schedule, TlsInfo,
+    from_field,
+};
+use convoy_smtp::command::RcptTo;
+use convoy_smtp::reply::Reply;
+use convoy_smtp::server::{HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES, Tls};
+use convoy_state::model::Submission;
+
+use self::alias::forward;
+use self::header_options::{dkim_wishes, require_tls};
+use self::report_processor::{Reports, Way};
+use self::vmta::{Choice, Rounds};
+use crate::policy::sender_checks::Findings;
+
+/// Characters of a job or envelope id.
+const MAX_ID_CHARS: usize = 255;
+
+/// Room for the fields that most messages get here.
+const ADDED_BYTES: usize = 512;
+
+/// Bytes of a header at which a `<pattern-list>` looks.
+const MAX_MATCHED_BYTES: usize = 16 * 1024;
+
+/// How a message comes in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Entrance {
+    /// From a client.
+    Smtp,
+    /// From a client that speaks HTTP.
+    Api,
+    /// In a file.
+    Pickup,
+}
+
+/// By which way a message comes in, and between which addresses.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Passage {
+    pub(crate) entrance: Entrance,
+    pub(crate) client: IpAddr,
+    /// The address that the client connected to.
+    pub(crate) local: IpAddr,
+}
+
+/// Circumstances of a reception.
+pub(crate) struct Reception<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) rounds: &'a Rounds,
+    /// Which domains have a queue together.
+    pub(crate) exchangers: Option<&'a Exchangers>,
+    pub(crate) entrance: Entrance,
+    pub(crate) client: IpAddr,
+    /// The address that the client connected to.
+    pub(crate) local: IpAddr,
+    /// Of the checks that the source asks for; none where it asks for none.
+    pub(crate) findings: Option<&'a Findings>,
+    pub(crate) id: MessageId,
+    pub(crate) at: Timestamp,
+}
+
+/// What the client decides, by variables of a merge or the message's own header.
+struct Wishes {
+    choice: Choice,
+    job: Option<String>,
+    envid: Option<String>,
+    schedule: Option<Box<Schedule>>,
+}
+
+impl Reception<'_> {
+    /// Makes the submission.
+    ///
+    /// # Errors
+    ///
+    /// The reply when the message cannot be taken.
+    pub(crate) fn compose(&self, mut incoming: Incoming) -> Result<Submission, Reply> {
+        self.complete(&mut incoming);
+        let settings = &incoming.settings;
+        let text = &incoming.body[HEADROOM_BYTES..];
+        let headers = header(text)?;
+        let wishes = self.wishes(&incoming, &headers)?;
+        // Lists that choose a virtual MTA look at whom the sender named.
+        forward(self.config, &mut incoming.recipients);
+        let wanted = self.config.accounting_headers(RecordType::Receipt);
+        let mut shown: Vec<(String, String)> = wanted
+            .iter()
+            .map(|name| (name.clone(), headers.get(name).unwrap_or_default()))
+            .collect();
+        limit_logged(&mut shown);
+        let section = self.section(&incoming, &headers);
+        let body_offset = HEADROOM_BYTES + headers.body_offset();
+        let reports = Reports::new(self.config, bcc::named(&incoming), text);
+
+        let mut envelope = self.envelope(&incoming, wishes, &reports);
+        logged::check(self.config, &shown, &section, envelope.recipients.len())?;
+        envelope.require_tls = require_tls(incoming.mail.require_tls, &headers);
+        envelope.dkim = dkim_wishes(settings, &headers).map(Box::new);
+        envelope.dated_when_sent = settings.dates_when_sent && adds_date(settings, &headers);
+        let reported = self.reported(&incoming.greeting.name, &reports);
+        // Of what was read and goes nowhere, the header is enough until it is gone.
+        let goes_nowhere = reports.end_all(incoming.recipients.len());
+        let body = if goes_nowhere && incoming.settings.bcc.is_none() {
+            Bytes::from(section)
+        } else {
+            prefixed(incoming.body, body_offset, &section)
+        };
+        envelope.size_bytes = body.len() as u64;
+        let mut records = self.records(&envelope, &shown);
+        records.extend(reported);
+        // The rows of the reception have the queues that they would have been in.
+        self.suppress(&incoming.settings, &mut envelope);
+        Ok(Submission { envelope, body, records })
+    }
+
+    /// Looks whether the message can be taken; its header is enough for that.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::compose`].
+    pub(crate) fn check(&self, incoming: &Incoming) -> Result<(), Reply> {
+        let headers = header(&incoming.body[HEADROOM_BYTES..])?;
+        self.wishes(incoming, &headers).map(drop)
+    }
+
+    fn wishes(&self, incoming: &Incoming, headers: &Headers<'_>) -> Result<Wishes, Reply> {
+        let (settings, choices) = (&*incoming.settings, &incoming.choices);
+        if headers.count("received") as u64 > u64::from(settings.max_message_hops) {
+            return Err(Reply::new(554, 4, 6, "too many hops, mail loop suspected"));
+        }
+        let header = headers.get("x-virtual-mta");
+        let choice = match &choices.vmta {
+            Some(name) => vmta::named(self.config, settings, name)?,
+            None => {
+                let selected = || self.selected(incoming, headers);
+                vmta::choose(self.config, settings, header.as_deref(), selected, self.local)?
+            }
+        };
+        let named = || settings.jobid_header.as_deref().and_then(|name| headers.get(name));
+        let job = settings.process_x_job.then(|| headers.get("x-job")).flatten().or_else(named);
+        let envid = settings.process_x_envid.then(|| headers.get("x-envid")).flatten();
+        let job = choices.job.clone().or_else(|| job.and_then(one_line));
+        let job = job.map(|job| with_prefix(settings, incoming.user.as_deref(), job));
+        let envid = choices.envid.clone().or_else(|| envid.and_then(one_line));
+        let schedule = pseudo_queues::schedule(settings, choices.schedule.as_deref(), headers)?;
+        Ok(Wishes { choice, job, envid, schedule })
+    }
+
+    /// The virtual MTA or pool that the source's `<pattern-list>` selects.
+    fn selected(&self, incoming: &Incoming, headers: &Headers<'_>) -> Option<&str> {
+        incoming.settings.pattern_list.as_ref()?;
+        let text = |name: &str| {
+            let text = headers.text(name)?;
+            let start = &text[..text.len().min(MAX_MATCHED_BYTES)];
+            Some(String::from_utf8_lossy(start).into_owned())
+        };
+        let recipients: Vec<String> =
+            incoming.recipients.iter().map(|rcpt| rcpt.address.to_string()).collect();
+        let sender = incoming.choices.sender.as_ref().unwrap_or(&incoming.mail.path).to_string();
+        let letter = Letter { sender: &sender, recipients: &recipients, header: &text };
+        self.config.selected_by(&incoming.settings, &letter)
+    }
+
+    /// The header section that the message goes on with: trace fields first.
+    fn section(&self, incoming: &Incoming, headers: &Headers<'_>) -> Vec<u8> {
+        let settings = &incoming.settings;
+        let host = &self.config.server.host_name;
+        let mut section = Vec::with_capacity(headers.section().len() + ADDED_BYTES);
+        if let Some(findings) = self.findings {
+            section.extend_from_slice(findings.fields(host).as_bytes());
+        }
+        if settings.add_received_header {
+            section.extend_from_slice(self.received(incoming).as_bytes());
+        }
+        if settings.add_message_id_header && headers.count("message-id") == 0 {
+            section.extend_from_slice(format!("Message-Id: <{}@{host}>\r\n", self.id).as_bytes());
+        }
+        if !settings.dates_when_sent && adds_date(settings, headers) {
+            section.extend_from_slice(format!("Date: {}\r\n", received::date(self.at)).as_bytes());
+        }
+        let added = !section.is_empty();
+        let mut kept = self.rewritten(settings, headers.without(&dropped_fields(settings)));
+        if let Some(findings) = self.findings {
+            kept = auth_results::without_own(kept, &findings.speakers);
+        }
+        section.extend_from_slice(&kept);
+        // A message that starts with its body has no blank line that would keep the two apart.
+        // Neither has one whose header ends with a line that is no field, and what follows that line
+        // must not pass for results of this server.
+        let has_blank_line = headers.body_offset() > headers.section().len();
+        let needs_one = if self.findings.is_some() {
+            !headers.is_complete()
+        } else {
+            added && headers.section().is_empty()
+        };
+        if has_blank_line || needs_one {
+            section.extend_from_slice(b"\r\n");
+        }
+        section
+    }
+
+    /// The fields of a message with the authors that its source's `<rewrite-list>` gives it.
+    fn rewritten(&self, settings: &SourceSettings, fields: Vec<u8>) -> Vec<u8> {
+        let list = self.config.rewriting_of(settings).filter(|list| list.has_authors());
+        let new = list.and_then(|list| {
+            from_field::with_domains(&Headers::parse(&fields), |domain| list.author_domain(domain))
+        });
+        new.unwrap_or(fields)
+    }
+
+    /// The sender, or what the source's `<rewrite-list>` puts in its place.
+    fn sender(&self, incoming: &Incoming) -> ReversePath {
+        let own = bcc::sender(incoming);
+        let list = self.config.rewriting_of(&incoming.settings);
+        let new = list.and_then(|list| list.sender(&own.to_string()));
+        // What makes a path too long is left alone.
+        new.and_then(|new| ReversePath::parse(&new).ok()).unwrap_or_else(|| own.clone())
+    }
+
+    fn received(&self, incoming: &Incoming) -> String {
+        let only = match incoming.recipients.as_slice() {
+            [one] if !one.address.is_malformed() => Some(one.address.standard()),
+            _ => None,
+        };
+        if self.entrance == Entrance::Pickup {
+            let host = &self.config.server.host_name;
+            return received::picked_up(host, self.id, only.as_deref(), self.at);
+        }
+        let hidden = incoming.settings.hide_message_source;
+        let tls = incoming.tls.as_ref();
+        let protocol = Protocol {
+            esmtp: incoming.greeting.esmtp,
+            tls: tls.is_some(),
+            auth: incoming.user.is_some(),
+            utf8: incoming.mail.smtputf8,
+            http: self.entrance == Entrance::Api,
+        };
+        received::received(&ReceivedFacts {
+            helo: if hidden { "hidden" } else { &incoming.greeting.name },
+            client: (!hidden).then_some(self.client),
+            by: &self.config.server.host_name,
+            id: self.id,
+            protocol,
+            tls: tls.map(|tls| (tls.protocol.as_str(), tls.cipher.as_str())),
+            client_certificate: tls.and_then(|tls| tls.client_certificate.as_deref()),
+            recipient: only.as_deref(),
+            at: self.at,
+        })
+    }
+
+    fn envelope(&self, incoming: &Incoming, wishes: Wishes, reports: &Reports<'_>) -> Envelope {
+        let settings = &incoming.settings;
+        let default_ret = match settings.dsn_return_default {
+            DsnReturn::Headers => Some(Ret::Headers),
+            DsnReturn::Full => Some(Ret::Full),
+            DsnReturn::System => None,
+        };
+        let vmta_pool = match &wishes.choice {
+            Choice::One(_) => None,
+            Choice::Pool(name) => Some(name.clone()),
+        };
+        Envelope {
+            id: self.id,
+            received_at: self.at,
+            sender: self.sender(incoming),
+            recipients: self.recipients(incoming, &wishes.choice, reports),
+            size_bytes: 0,
+            body_type: incoming.mail.body,
+            smtputf8: incoming.mail.smtputf8,
+            ret: incoming.mail.ret.or(default_ret),
+            envid: wishes.envid.or_else(|| incoming.mail.envid.clone()),
+            job: wishes.job,
+            vmta_pool,
+            origin: self.origin(incoming),
+            suppress_dsn: settings.suppress_local_dsn,
+            require_tls: RequireTls::Unasked,
+            dkim: None,
+            names_vmta: settings.names_vmta,
+            dated_when_sent: false,
+            schedule: wishes.schedule,
+        }
+    }
+
+    fn origin(&self, incoming: &Incoming) -> Origin {
+        match self.entrance {
+            Entrance::Smtp => Origin::Smtp {
+                helo: incoming.greeting.name.clone(),
+                client: self.client,
+                local: self.local,
+                user: incoming.user.clone(),
+                tls: incoming.tls.as_ref().map(tls_info),
+            },
+            Entrance::Api => Origin::Api {
+                client: self.client,
+                local: self.local,
+                tls: incoming.tls.as_ref().map(tls_info),
+            },
+            Entrance::Pickup => Origin::Pickup { host: self.config.server.host_name.clone() },
+        }
+    }
+
+    /// Everybody who gets the message. An address that others are forwarded to is there once.
+    fn recipients(
+        &self,
+        incoming: &Incoming,
+        choice: &Choice,
+        reports: &Reports<'_>,
+    ) -> Vec<Recipient> {
+        let named = bcc::named(incoming);
+        let mut recipients = Vec::with_capacity(named.len());
+        let mut forwards: Vec<&String> = Vec::new();
+        for (number, rcpt) in named.iter().enumerate() {
+            match reports.way(number) {
+                Way::On => recipients.push(self.recipient(rcpt, choice)),
+                Way::End(reads) => recipients.push(Recipient {
+                    address: self.qualified(&rcpt.address),
+                    notify: Notify::Never,
+                    orcpt: None,
+                    queue: QueueName {
+                        domain: reads.queue_domain().to_owned(),
+                        vmta: DEFAULT_VMTA.to_owned(),
+                    },
+                }),
+                Way::Forward { to, and_on } => {
+                    for one in to {
+                        if !forwards.contains(&one) {
+                            forwards.push(one);
+                        }
+                    }
+                    if and_on {
+                        recipients.push(self.recipient(rcpt, choice));
+                    }
+                }
+            }
+        }
+        // Configurations are checked: each is an address.
+        let forwards = forwards.into_iter().filter_map(|to| Address::parse(to).ok());
+        let forwards =
+            forwards.map(|address| RcptTo { address, notify: Notify::Unspecified, orcpt: None });
+        let others = forwards.chain(bcc::reader(incoming));
+        recipients.extend(others.map(|rcpt| self.recipient(&rcpt, choice)));
+        recipients
+    }
+
+    fn recipient(&self, rcpt: &RcptTo, choice: &Choice) -> Recipient {
+        let address = self.qualified(&rcpt.address);
+        let vmta = match choice {
+            Choice::One(name) => name.clone(),
+            Choice::Pool(pool) => self.rounds.draw(self.config, pool),
+        };
+        let domain = address.domain_key();
+        let domain = match self.exchangers {
+            _ if address.is_malformed() => Aside::Malformed.to_string(),
+            Some(exchangers) => exchangers.queue_domain(self.config, &domain, &vmta),
+            None => self.config.queue_domain(&domain, &vmta),
+        };
+        let queue = QueueName { domain, vmta };
+        Recipient { address, notify: rcpt.notify, orcpt: rcpt.orcpt.clone(), queue }
+    }
+
+    fn records(&self, envelope: &Envelope, headers: &[(String, String)]) -> Vec<Record> {
+        if !self.config.wants_records(RecordType::Receipt) {
+            return Vec::new();
+        }
+        let numbers = 0..envelope.recipients.len();
+        let record = |number| {
+            let mut record = Record::of(RecordType::Receipt, self.at, envelope, number);
+            // As PowerMTA has it: here `vmta` is what the message was submitted to.
+            if !record.vmta_pool.is_empty() {
+                record.vmta.clone_from(&record.vmta_pool);
+            }
+            record.headers = headers.to_vec();
+            record
+        };
+        numbers.map(record).collect()
+    }
+}
+
+/// The header of a message, unless that is longer than any sound one.
+fn header(text: &[u8]) -> Result<Headers<'_>, Reply> {
+    let too_big = || Reply::new(552, 3, 4, "message header too big");
+    Headers::within(text, MAX_HEADER_BYTES).ok_or_else(too_big)
+}
+
+fn tls_info(tls: &Tls) -> TlsInfo {
+    TlsInfo { protocol: tls.protocol.clone(), cipher: tls.cipher.clone() }
+}
+
+/// The fields that do not travel on.
+fn dropped_fields(settings: &SourceSettings) -> Vec<&str> {
+    let mut names: Vec<&str> = settings.remove_headers.iter().map(String::as_str).collect();
+    if settings.process_x_virtual_mta && !settings.retain_x_virtual_mta {
+        names.push("x-virtual-mta");
+    }
+    if settings.process_x_job && !settings.retain_x_job {
+        names.push("x-job");
+    }
+    if settings.process_x_envid {
+        names.push("x-envid");
+    }
+    if settings.process_x_schedule && !settings.retain_x_schedule {
+        names.push("x-schedule");
+    }
+    if settings.process_x_dkim_options && !settings.retain_x_dkim_options {
+        names.push("x-dkim-options");
+    }
+    if settings.process_x_dkim_key && !settings.retain_x_dkim_key {
+        names.push("x-dkim-key");
+    }
+    if settings.add_date_header == AddDate::Override {
+        names.push("date");
+    }
+    names
+}
+
+fn adds_date(settings: &SourceSettings, headers: &Headers<'_>) -> bool {
+    match settings.add_date_header {
+        AddDate::No => false,
+        AddDate::Yes => headers.count("date") == 0,
+        AddDate::Override => true,
+    }
+}
+
+/// A job id with the source's `jobid-prefix`.
+fn with_prefix(settings: &SourceSettings, user: Option<&str>, job: String) -> String {
+    let Some(prefix) = &settings.jobid_prefix else { return job };
+    let whole = prefix.replace("{auth}", user.unwrap_or_default()) + &job;
+    whole.chars().take(MAX_ID_CHARS).collect()
+}
+
+/// An id from a header: without controls, bounded; none when nothing is left.
+fn one_line(text: String) -> Option<String> {
+    let id: String = text.chars().filter(|c| !c.is_control()).take(MAX_ID_CHARS).collect();
+    (!id.is_empty()).then_some(id)
+}
+
+/// Replaces everything before `body_offset` by `section`: in place when it fits into what was
+/// there and the headroom before it, so that the body is not copied.
+fn prefixed(mut bytes: BytesMut, body_offset: usize, section: &[u8]) -> Bytes {
+    if let Some(start) = body_offset.checked_sub(section.len()) {
+        bytes[start..body_offset].copy_from_slice(section);
+        bytes.advance(start);
+        if bytes.capacity() / 2 <= bytes.len() {
+            return bytes.freeze();
+        }
+        // Its room was made for a longer message, and would be kept as long as this one.
+        return Bytes::copy_from_slice(&bytes);
+    }
+    let mut copy = BytesMut::with_capacity(section.len() + bytes.len() - body_offset);
+    copy.extend_from_slice(section);
+    copy.extend_from_slice(&bytes[body_offset..]);
+    copy.freeze()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,49 @@
+//! Addresses that leave a part of their domain to this server.
+
+use convoy_config::settings::{Config, SourceSettings};
+use convoy_message::address::{Address, ReversePath};
+use convoy_smtp::server::Incoming;
+
+use super::Reception;
+
+impl Reception<'_> {
+    /// Gives the addresses of the envelope the rest of their domain, where the source lets them go
+    /// without (`auto-qualify-domain`).
+    pub(crate) fn complete(&self, incoming: &mut Incoming) {
+        for rcpt in &mut incoming.recipients {
+            complete(self.config, &incoming.settings, &mut rcpt.address);
+        }
+        if let ReversePath::Address(sender) = &mut incoming.mail.path {
+            complete(self.config, &incoming.settings, sender);
+        }
+    }
+
+    /// `<postmaster>` alone is the configured postmaster, or the one of this host.
+    pub(crate) fn qualified(&self, address: &Address) -> Address {
+        if !address.domain().is_empty() || address.is_malformed() {
+            return address.clone();
+        }
+        let server = &self.config.server;
+        let configured = server.postmaster.iter().find_map(|text| {
+            Address::parse(text).ok().filter(|address| !address.domain().is_empty())
+        });
+        let local = || with_domain(address, &server.host_name);
+        configured.or_else(local).unwrap_or_else(|| address.clone())
+    }
+}
+
+/// Gives an address the rest of its domain, where the source lets it go without. What would be too
+/// long stays as it is.
+pub(crate) fn complete(config: &Config, settings: &SourceSettings, address: &mut Address) {
+    if !settings.auto_qualify_domain {
+        return;
+    }
+    let whole = config.whole_domain(address.domain());
+    if let Some(whole) = whole.and_then(|domain| with_domain(address, &domain)) {
+        *address = whole;
+    }
+}
+
+fn with_domain(address: &Address, domain: &str) -> Option<Address> {
+    Address::parse(&format!("{}@{domain}", address.local())).ok()
+}

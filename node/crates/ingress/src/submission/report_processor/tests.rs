@@ -1,0 +1,238 @@
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::MessageId;
+use convoy_message::Notify;
+use convoy_smtp::command::Command;
+use convoy_smtp::server::{Choices, Greeting, HEADROOM_BYTES, Incoming};
+use convoy_state::model::Submission;
+
+use super::*;
+use crate::submission::Entrance;
+use crate::submission::vmta::Rounds;
+
+macro_rules! fixture {
+    ($name:literal) => {
+        include_str!(concat!("../../../../message/src/report/fixtures/", $name, ".eml"))
+    };
+}
+
+const LETTER: &str = "From: user@x.example\nSubject: hi\n\nhello\n";
+
+const FILES: &str = "host-name mta.example\n<acct-file a.csv>\n records rb, rs, f\n \
+    record-fields rb *, header_X-Campaign\n record-fields f *, arf_Source-IP\n</acct-file>\n";
+
+/// Processors for `bounces.sender.example` and `fbl.sender.example`, with these lines each.
+fn config(bounces: &str, complaints: &str) -> Config {
+    let text = format!(
+        "{FILES}<bounce-processor>\n{bounces}\n<address-list>\n domain bounces.sender.example\n \
+         </address-list>\n</bounce-processor>\n<feedback-loop-processor>\n{complaints}\n\
+         <address-list>\n domain fbl.sender.example\n</address-list>\n</feedback-loop-processor>\n"
+    );
+    Config::from_text(&text).unwrap()
+}
+
+/// Receives `text`, lines with LF, for these recipients.
+fn accept(config: &Config, recipients: &[&str], text: &str) -> Submission {
+    let client = IpAddr::from([192, 0, 2, 25]);
+    let Ok(Command::Mail(mail)) = Command::parse(b"MAIL FROM:<>") else { panic!("no MAIL") };
+    let rcpt = |address: &&str| match Command::parse(format!("RCPT TO:<{address}>").as_bytes()) {
+        Ok(Command::Rcpt(rcpt)) => rcpt,
+        other => panic!("{other:?}"),
+    };
+    let mut body = BytesMut::zeroed(HEADROOM_BYTES);
+    body.extend_from_slice(text.replace('\n', "\r\n").as_bytes());
+    let incoming = Incoming {
+        greeting: Greeting { name: "relay.example.org".to_owned(), esmtp: true },
+        settings: config.source(client, None, None),
+        tls: None,
+        user: None,
+        mail,
+        recipients: recipients.iter().map(rcpt).collect(),
+        choices: Choices::default(),
+        body,
+    };
+    let rounds = Rounds::new(Arc::new(|_| true));
+    let (id, at) = (MessageId(1), Timestamp(1_700_000_000_000));
+    let local = IpAddr::from([198, 51, 100, 7]);
+    let (exchangers, entrance, findings) = (None, Entrance::Smtp, None);
+    let rounds = &rounds;
+    Reception { config, rounds, exchangers, entrance, client, local, findings, id, at }
+        .compose(incoming)
+        .unwrap()
+}
+
+/// Where a message goes: recipient and queue of each.
+fn goes(submission: &Submission) -> Vec<String> {
+    let shown = |one: &convoy_message::Recipient| format!("{} {}", one.address, one.queue);
+    submission.envelope.recipients.iter().map(shown).collect()
+}
+
+#[test]
+fn a_bounce_is_told_and_ends() {
+    let to = "news-user=example.org@bounces.sender.example";
+    let submission = accept(&config("", ""), &[to], fixture!("postfix"));
+    assert_eq!(goes(&submission), [format!("{to} {{bounceprocessor}}/{{default}}")]);
+    assert_eq!(submission.envelope.recipients[0].notify, Notify::Never);
+    let stored = String::from_utf8_lossy(&submission.body).into_owned();
+    assert!(stored.ends_with("@relay.example.org>\r\n\r\n"), "only the header: {stored}");
+    let expected = Record {
+        message: Some(MessageId(1)),
+        orig: to.to_owned(),
+        rcpt: "user@example.org".to_owned(),
+        orcpt: "rfc822;User@example.org".to_owned(),
+        dsn_action: "failed".to_owned(),
+        dsn_status: "5.1.1 (bad destination mailbox address)".to_owned(),
+        dsn_diag: "smtp;550 5.1.1 <user@example.org>: Recipient address rejected: User unknown"
+            .to_owned(),
+        dsn_mta: "mx.example.org".to_owned(),
+        bounce_cat: "bad-mailbox".to_owned(),
+        src_type: "smtp".to_owned(),
+        src_mta: "relay.example.org (192.0.2.25)".to_owned(),
+        env_id: "QQ314159".to_owned(),
+        headers: vec![("X-Campaign".to_owned(), "4711".to_owned())],
+        report: Some(Box::new(ReportFacts {
+            format: "dsn".to_owned(),
+            reporting_mta: "relay.example.org".to_owned(),
+            ..ReportFacts::default()
+        })),
+        ..Record::new(RecordType::RemoteBounce, Timestamp(1_700_000_000_000))
+    };
+    assert_eq!(submission.records, [expected]);
+}
+
+#[test]
+fn what_is_no_failure_is_a_status() {
+    let told = |text: &str| {
+        let records = accept(&config("", ""), &["a@bounces.sender.example"], text).records;
+        let row = |one: Record| (one.kind.short(), one.dsn_action, one.bounce_cat);
+        records.into_iter().map(row).collect::<Vec<_>>()
+    };
+    let row = |kind, action: &str, category: &str| (kind, action.to_owned(), category.to_owned());
+    let delayed = row("rs", "delayed", "no-answer-from-host");
+    assert_eq!(told(fixture!("postfix-delayed")), [delayed]);
+    let several = told(fixture!("several"));
+    assert_eq!(several[..2], [row("rs", "delivered", ""), row("rs", "expanded", "")]);
+    assert_eq!((several[2].0, several.len()), ("rb", 3));
+}
+
+#[test]
+fn a_complaint_has_a_row_for_each_recipient() {
+    let submission = accept(&config("", ""), &["abuse@fbl.sender.example"], fixture!("arf"));
+    assert_eq!(goes(&submission), ["abuse@fbl.sender.example {feedbackloop}/{default}"]);
+    let rcpts: Vec<_> = submission.records.iter().map(|row| row.rcpt.as_str()).collect();
+    assert_eq!(rcpts, ["user@example.com", "other@example.com"]);
+    let row = &submission.records[1];
+    assert_eq!(row.orig, "news-user=example.com@bounces.sender.example");
+    assert_eq!((row.dlv_source_ip.as_str(), row.env_id.as_str()), ("198.51.100.7", "QQ314159"));
+    assert_eq!(row.rcv_destination_ip, "198.51.100.7");
+    assert_eq!(row.headers.last().unwrap().1, "What is new");
+    let report = row.report.as_ref().unwrap();
+    assert_eq!(report.fields, [("Source-IP".to_owned(), "198.51.100.7".to_owned())]);
+    assert_eq!((report.format.as_str(), report.feedback_type.as_str()), ("arf", "abuse"));
+}
+
+#[test]
+fn senders_tell_recipients_that_a_report_hides() {
+    let config = config("", "");
+    let complaint = accept(&config, &["abuse@fbl.sender.example"], fixture!("arf-redacted"));
+    assert_eq!(complaint.records[0].rcpt, "user@example.com");
+    let to = "news-third=example.com@bounces.sender.example";
+    let bounce = accept(&config, &[to], fixture!("careless"));
+    let rcpts: Vec<_> = bounce.records.iter().map(|row| row.rcpt.as_str()).collect();
+    assert_eq!(rcpts, ["first@example.com", "second@example.com", "third@example.com"]);
+}
+
+#[test]
+fn mail_goes_where_its_processor_says() {
+    let on = "a@bounces.sender.example bounces.sender.example/{default}";
+    let end = "a@bounces.sender.example {bounceprocessor}/{default}";
+    let forwarded = "boss@x.example x.example/{default}";
+    let (forward, errors) =
+        ("forward-unmatched-to boss@x.example", "forward-errors-to boss@x.example");
+    let both = format!("{forward}\ndeliver-unmatched-email yes");
+    for (lines, text, expected, rows) in [
+        ("", fixture!("postfix"), &[end][..], 1),
+        ("deliver-matched-email yes", fixture!("postfix"), &[on], 1),
+        ("", LETTER, &[on], 0),
+        ("", fixture!("out-of-office"), &[on], 0),
+        ("deliver-unmatched-email no", LETTER, &[end], 0),
+        (forward, LETTER, &[forwarded], 0),
+        (both.as_str(), LETTER, &[on, forwarded], 0),
+        // A complaint is nothing that a processor of bounces looks for.
+        (forward, fixture!("arf"), &[forwarded], 0),
+        // What cannot be read is not thrown away.
+        ("deliver-unmatched-email no", fixture!("nobody"), &[on], 0),
+        (errors, fixture!("nobody"), &[forwarded], 0),
+    ] {
+        let submission = accept(&config(lines, ""), &["a@bounces.sender.example"], text);
+        assert_eq!(goes(&submission), expected, "{lines}: {text}");
+        assert_eq!(submission.records.len(), rows, "{lines}: {text}");
+        let half = text[text.len() / 2..].replace('\n', "\r\n");
+        assert_eq!(
+            submission.body.ends_with(half.as_bytes()),
+            expected != [end],
+            "{lines}: {text}"
+        );
+    }
+}
+
+#[test]
+fn recipients_of_other_mail_are_not_concerned() {
+    let config = config("forward-unmatched-to boss@x.example", "");
+    let to =
+        ["first@y.example", "a@bounces.sender.example", "b@bounces.sender.example", "z@y.example"];
+    let submission = accept(&config, &to, fixture!("postfix"));
+    let (first, last) = ("first@y.example y.example/{default}", "z@y.example y.example/{default}");
+    let [a, b] = ["a", "b"]
+        .map(|one| format!("{one}@bounces.sender.example {{bounceprocessor}}/{{default}}"));
+    assert_eq!(goes(&submission), [first, &a, &b, last]);
+    assert!(
+        submission.body.ends_with(b"hello\r\n\r\n--7E1D9B0016.1794903164/relay.example.org--\r\n")
+    );
+    let orig: Vec<_> = submission.records.iter().map(|row| row.orig.as_str()).collect();
+    assert_eq!(orig, ["a@bounces.sender.example"], "one report, one row");
+
+    let submission = accept(&config, &to, LETTER);
+    assert_eq!(goes(&submission), [first, last, "boss@x.example x.example/{default}"]);
+}
+
+#[test]
+fn rows_that_no_file_wants_are_not_made() {
+    let text = "<bounce-processor>\n<address-list>\n domain b.example\n</address-list>\n\
+                </bounce-processor>\n";
+    let config = Config::from_text(text).unwrap();
+    assert!(accept(&config, &["a@b.example"], fixture!("postfix")).records.is_empty());
+}
+
+#[test]
+fn expressions_read_what_is_no_usual_report() {
+    const LETTER: &str = "Subject: [SpamCop]\n\nEmail from 1.2.3.4 / Fri\nto a@x.example\n\n\
+        [ Offending message ]\n-----\nX-Campaign: 4711\n\nhello\n";
+    let section = |kind: &str, file: &str| {
+        format!(
+            "<{kind}-processor>\n<address-list>\n domain {kind}.example\n</address-list>\n\
+             <email-patterns>\n body-pattern-file {file}\n</email-patterns>\n</{kind}-processor>\n"
+        )
+    };
+    let text = [FILES, &section("bounce", "b"), &section("feedback-loop", "f")].concat();
+    let files = convoy_config::source::MemoryFiles::default()
+        .with("config", text)
+        .with("b", "(?-i)^NO MATCH (?<r>.*)")
+        .with("f", "email FROM (?<dlvSourceIp>[0-9\\\\.]+)(?s:.*)to (?<rcpt>[^\\s]+)\n");
+    let config = convoy_config::load(std::path::Path::new("config"), &files).config.unwrap();
+
+    let both = ["a@bounce.example", "b@feedback-loop.example"];
+    let submission = accept(&config, &both, LETTER);
+    let [row] = submission.records.as_slice() else { panic!("{:?}", submission.records) };
+    assert_eq!((row.kind, row.rcpt.as_str()), (RecordType::FeedbackLoop, "a@x.example"));
+    assert_eq!(row.dlv_source_ip, "1.2.3.4");
+    assert_eq!(row.report.as_ref().unwrap().format, "f");
+    let on = "a@bounce.example bounce.example/{default}";
+    assert_eq!(goes(&submission), [on, "b@feedback-loop.example {feedbackloop}/{default}"]);
+    // A usual report needs none of it.
+    let usual = accept(&config, &["b@feedback-loop.example"], fixture!("arf"));
+    assert_eq!(usual.records[0].report.as_ref().unwrap().format, "arf");
+}

@@ -1,0 +1,544 @@
+use std::sync::Arc;
+
+use convoy_message::address::ReversePath;
+use convoy_smtp::command::{Command, MailFrom};
+use convoy_smtp::server::{Choices, Greeting};
+
+use super::pseudo_queues;
+use super::*;
+
+const CONFIG: &str = "host-name mta.example\n\
+    <virtual-mta one>\n smtp-source-host 192.0.2.10 one.example\n</virtual-mta>\n\
+    <virtual-mta two>\n smtp-source-host 192.0.2.20 two.example\n</virtual-mta>\n\
+    <virtual-mta-pool both>\n virtual-mta one\n virtual-mta two\n</virtual-mta-pool>\n\
+    <pattern-list kinds>\n header X-Kind /^\\s*one/ virtual-mta=one\n\
+    mail-from /^bulk@b\\.example$/ virtual-mta=both\n rcpt-to /^e@/ virtual-mta=two\n\
+    </pattern-list>\n\
+    alias e@here.example office@d.example\n\
+    <domain rolled.example>\n queue-to rollup.example\n</domain>\n\
+    <address-list never>\n address never@d.example\n</address-list>\n\
+    <address-list gone>\n address e@f.example\n domain old.example\n</address-list>\n\
+    <acct-file r.csv>\n records r\n record-fields r *, header_Subject\n</acct-file>\n";
+
+struct Case {
+    config: Config,
+    rounds: Rounds,
+}
+
+fn case(source: &str) -> Case {
+    let text = format!("{CONFIG}<source 0/0>\n{source}\n</source>\n");
+    let config = Config::from_text(&text).unwrap();
+    Case { config, rounds: Rounds::new(Arc::new(|_| true)) }
+}
+
+fn mail(line: &str) -> MailFrom {
+    match Command::parse(line.as_bytes()).unwrap() {
+        Command::Mail(mail) => mail,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn rcpt(address: &str) -> RcptTo {
+    match Command::parse(format!("RCPT TO:<{address}>").as_bytes()).unwrap() {
+        Command::Rcpt(rcpt) => rcpt,
+        other => panic!("{other:?}"),
+    }
+}
+
+impl Case {
+    fn incoming(&self, recipients: &[&str], text: &str) -> Incoming {
+        let client = IpAddr::from([198, 51, 100, 7]);
+        let mut body = BytesMut::zeroed(HEADROOM_BYTES);
+        body.extend_from_slice(text.as_bytes());
+        Incoming {
+            greeting: Greeting { name: "client.example".to_owned(), esmtp: true },
+            settings: self.config.source(client, None, None),
+            tls: None,
+            user: None,
+            mail: mail("MAIL FROM:<a@b.example> RET=FULL ENVID=env1"),
+            recipients: recipients.iter().map(|address| rcpt(address)).collect(),
+            choices: Choices::default(),
+            body,
+        }
+    }
+
+    fn compose(&self, incoming: Incoming) -> Result<Submission, Reply> {
+        self.compose_with(None, incoming)
+    }
+
+    fn compose_with(
+        &self,
+        findings: Option<&Findings>,
+        incoming: Incoming,
+    ) -> Result<Submission, Reply> {
+        let reception = Reception {
+            config: &self.config,
+            rounds: &self.rounds,
+            exchangers: None,
+            entrance: Entrance::Smtp,
+            client: IpAddr::from([198, 51, 100, 7]),
+            local: IpAddr::from([192, 0, 2, 20]),
+            findings,
+            id: MessageId(1),
+            at: Timestamp(1_700_000_000_000),
+        };
+        reception.compose(incoming)
+    }
+
+    fn accept(&self, recipients: &[&str], text: &str) -> Submission {
+        self.compose(self.incoming(recipients, text)).unwrap()
+    }
+
+    /// The header section without trace field, and the body.
+    fn rest(&self, text: &str) -> String {
+        let body = self.accept(&["c@d.example"], text).body;
+        String::from_utf8(body.to_vec()).unwrap()
+    }
+}
+
+#[test]
+fn the_trace_field_comes_first_and_the_text_stays() {
+    let text = "Subject: hi\r\n\r\nline\r\n..dots\r\n";
+    let submission = case("").accept(&["c@d.example"], text);
+    let stored = String::from_utf8(submission.body.to_vec()).unwrap();
+    assert!(stored.starts_with("Received: from client.example ([198.51.100.7])\r\n\t"), "{stored}");
+    assert!(stored.contains("by mta.example (Convoy) with ESMTP id 00000000000000000000000001"));
+    assert!(stored.contains("for <c@d.example>;"));
+    assert!(stored.ends_with(text), "{stored}");
+    assert_eq!(submission.envelope.size_bytes, submission.body.len() as u64);
+}
+
+#[test]
+fn the_envelope_holds_what_the_client_gave() {
+    let submission = case("").accept(&["c@D.example", "e@rolled.example"], "Subject: x\r\n\r\n");
+    let envelope = submission.envelope;
+    assert_eq!(envelope.sender, ReversePath::parse("<a@b.example>").unwrap());
+    assert_eq!((envelope.ret, envelope.envid.as_deref()), (Some(Ret::Full), Some("env1")));
+    let queues: Vec<String> = envelope.recipients.iter().map(|r| r.queue.to_string()).collect();
+    assert_eq!(queues, ["d.example/{default}", "rollup.example/{default}"]);
+    let Origin::Smtp { helo, client, .. } = envelope.origin else { panic!("not SMTP") };
+    assert_eq!((helo.as_str(), client.to_string().as_str()), ("client.example", "198.51.100.7"));
+}
+
+#[test]
+fn a_row_is_made_for_each_recipient_with_the_headers_asked_for() {
+    let submission = case("").accept(&["c@d.example", "e@f.example"], "Subject: sale\r\n\r\n");
+    let rows: Vec<(&str, &[(String, String)])> =
+        submission.records.iter().map(|r| (r.rcpt.as_str(), r.headers.as_slice())).collect();
+    let subject = [("Subject".to_owned(), "sale".to_owned())];
+    assert_eq!(rows, [("c@d.example", &subject[..]), ("e@f.example", &subject[..])]);
+}
+
+fn queues(submission: &Submission) -> Vec<String> {
+    submission.envelope.recipients.iter().map(|to| to.queue.to_string()).collect()
+}
+
+#[test]
+fn suppressed_recipients_are_put_aside_and_their_rows_are_like_others() {
+    let case = case("suppression-lists never, gone");
+    let to = ["c@d.example", "E@f.example", "Never@D.example", "x@old.example"];
+    let submission = case.accept(&to, "Subject: x\r\n\r\n");
+    let gone = "{suppressed:gone}/{default}";
+    let expected = ["d.example/{default}", gone, "{suppressed:never}/{default}", gone];
+    assert_eq!(queues(&submission), expected);
+    let rows: Vec<&str> = submission.records.iter().map(|row| row.queue.as_str()).collect();
+    let domains = ["d.example", "f.example", "d.example", "old.example"];
+    assert_eq!(rows, domains.map(|domain| format!("{domain}/{{default}}")));
+}
+
+#[test]
+fn recipients_that_are_no_addresses_are_put_aside() {
+    let case = case("");
+    let mut incoming = case.incoming(&["c@d.example"], "Subject: x\r\n\r\n");
+    incoming.recipients[0].address = Address::malformed("c at d.example").unwrap();
+    let submission = case.compose(incoming).unwrap();
+    assert_eq!(queues(&submission), ["{malformed}/{default}"]);
+    assert_eq!(submission.records[0].rcpt, "c at d.example");
+    let text = String::from_utf8(submission.body.to_vec()).unwrap();
+    assert!(!text.contains("c at d.example"), "{text}");
+}
+
+#[test]
+fn a_message_waits_apart_until_its_schedule_begins() {
+    let schedule = "2100-01-01 00:00:00/2100-01-02 00:00:00";
+    let text = format!("X-Schedule: {schedule}\r\nSubject: x\r\n\r\n");
+    let on = "process-x-schedule yes\nadd-received-header no\nsuppression-lists gone";
+    let case = case(on);
+    let mut submission = case.accept(&["c@d.example", "e@f.example"], &text);
+    assert_eq!(submission.body, "Subject: x\r\n\r\n");
+    let begins = submission.envelope.schedule.as_ref().unwrap().spans()[0].from;
+    let before = queues(&submission);
+    pseudo_queues::put_off(&mut submission, begins);
+    assert_eq!(queues(&submission), before);
+    pseudo_queues::put_off(&mut submission, Timestamp(begins.0 - 1));
+    let expected = ["{scheduled}/{default}", "{suppressed:gone}/{default}"];
+    assert_eq!(queues(&submission), expected);
+
+    let mut merged = case.incoming(&["c@d.example"], "Subject: x\r\n\r\n");
+    merged.choices.schedule = Some(schedule.to_owned());
+    assert!(case.compose(merged).unwrap().envelope.schedule.is_some());
+    let wrong = case.incoming(&["c@d.example"], "X-Schedule: tomorrow\r\n\r\n");
+    assert!(case.compose(wrong).is_err(), "it would leave at once");
+    let ignored = self::case("").accept(&["c@d.example"], "X-Schedule: tomorrow\r\n\r\n");
+    assert_eq!(ignored.envelope.schedule, None);
+}
+
+#[test]
+fn job_ids_have_the_prefix_of_their_source() {
+    let job = |source: &str, text: &str| {
+        let case = case(&format!("process-x-job yes\n{source}"));
+        let mut incoming = case.incoming(&["c@d.example"], text);
+        incoming.user = Some("ann".to_owned());
+        case.compose(incoming).unwrap().envelope.job
+    };
+    let text = "X-Job: spring\r\n\r\n";
+    assert_eq!(job("jobid-prefix c7-", text).as_deref(), Some("c7-spring"));
+    assert_eq!(job("jobid-prefix {auth}", text).as_deref(), Some("annspring"));
+    assert_eq!(job("jobid-prefix {auth}.", text).as_deref(), Some("ann.spring"));
+    assert_eq!(job("jobid-prefix c7-", "Subject: x\r\n\r\n"), None);
+}
+
+#[test]
+fn a_date_may_be_left_to_the_delivery() {
+    for (source, text, stored, dated) in [
+        ("add-date-header yes", "A: b\r\n\r\n", "A: b\r\n\r\n", true),
+        ("add-date-header yes", "Date: x\r\n\r\n", "Date: x\r\n\r\n", false),
+        ("add-date-header override", "Date: x\r\nA: b\r\n\r\n", "A: b\r\n\r\n", true),
+        ("add-date-header no", "A: b\r\n\r\n", "A: b\r\n\r\n", false),
+    ] {
+        let source = format!("{source}\ndate-header-time delivery\nadd-received-header no");
+        let submission = case(&source).accept(&["c@d.example"], text);
+        assert_eq!(submission.body, stored, "{source} {text:?}");
+        assert_eq!(submission.envelope.dated_when_sent, dated, "{source} {text:?}");
+    }
+}
+
+#[test]
+fn control_headers_work_and_do_not_travel_on() {
+    let text = "X-Job: spring\r\nX-Envid: e2\r\nX-Virtual-MTA: one\r\nSecret: s\r\n t\r\n\
+                Subject: x\r\n\r\nbody\r\n";
+    let on = "process-x-job yes\nprocess-x-envid yes\nprocess-x-virtual-mta yes\n\
+              remove-header Secret\nadd-received-header no";
+    let case_on = case(on);
+    let submission = case_on.accept(&["c@d.example"], text);
+    assert_eq!(submission.body, "Subject: x\r\n\r\nbody\r\n");
+    let envelope = submission.envelope;
+    assert_eq!(envelope.job.as_deref(), Some("spring"));
+    assert_eq!(envelope.envid.as_deref(), Some("e2"));
+    assert_eq!(envelope.recipients[0].queue.to_string(), "d.example/one");
+
+    let off = case("add-received-header no").accept(&["c@d.example"], text);
+    assert_eq!(off.body, text);
+    assert_eq!((off.envelope.job, off.envelope.envid.as_deref()), (None, Some("env1")));
+    assert_eq!(off.envelope.recipients[0].queue.vmta, "{default}");
+
+    let retained = case(&format!("{on}\nretain-x-job yes\nretain-x-virtual-mta yes"));
+    let stored = retained.rest(text);
+    assert_eq!(stored, "X-Job: spring\r\nX-Virtual-MTA: one\r\nSubject: x\r\n\r\nbody\r\n");
+}
+
+#[test]
+fn another_header_can_name_the_job() {
+    let case = case("jobid-header Message-ID\nprocess-x-job yes\nadd-received-header no");
+    for (text, job, sent) in [
+        ("Message-ID: <1@a.example>\r\n\r\n", "<1@a.example>", "Message-ID: <1@a.example>\r\n\r\n"),
+        ("Message-ID: <1@a.example>\r\nX-Job: j\r\n\r\n", "j", "Message-ID: <1@a.example>\r\n\r\n"),
+    ] {
+        let submission = case.accept(&["c@d.example"], text);
+        assert_eq!(submission.envelope.job.as_deref(), Some(job), "{text}");
+        assert_eq!(submission.body, sent, "it is a header like others: {text}");
+    }
+}
+
+#[test]
+fn pools_are_drawn_in_turn_for_each_recipient() {
+    let case = case("default-virtual-mta both");
+    let submission = case.accept(&["a@d.example", "b@d.example", "c@d.example"], "A: b\r\n\r\n");
+    let envelope = submission.envelope;
+    let vmtas: Vec<&str> = envelope.recipients.iter().map(|r| r.queue.vmta.as_str()).collect();
+    assert_eq!(vmtas, ["one", "two", "one"]);
+    assert_eq!(envelope.vmta_pool.as_deref(), Some("both"));
+    // Rows of receptions tell the pool; those of deliveries, the member.
+    assert!(submission.records.iter().all(|row| row.vmta == "both" && row.vmta_pool == "both"));
+    let next = case.accept(&["a@d.example"], "A: b\r\n\r\n");
+    assert_eq!(next.envelope.recipients[0].queue.vmta, "two");
+}
+
+#[test]
+fn the_choice_of_virtual_mta_follows_its_precedence() {
+    fn check(source: &str, text: &str, expected: Result<&str, u16>) {
+        let case = case(source);
+        let got = case.compose(case.incoming(&["c@d.example"], text));
+        let got = got.map(|s| s.envelope.recipients[0].queue.vmta.clone()).map_err(|r| r.code());
+        assert_eq!(got, expected.map(str::to_owned), "{source} {text:?}");
+    }
+    let on = "process-x-virtual-mta yes\ndefault-virtual-mta two";
+    check(on, "X-Virtual-MTA: one\r\n\r\n", Ok("one"));
+    check(on, "X-Virtual-MTA: ONE\r\n\r\n", Ok("one"));
+    check(on, "A: b\r\n\r\n", Ok("two"));
+    check(on, "X-Virtual-MTA: nobody\r\n\r\n", Err(550));
+    check(on, "X-Virtual-MTA:\r\n\r\n", Err(550));
+    check(
+        &format!("{on}\nallow-empty-x-virtual-mta yes"),
+        "X-Virtual-MTA:\r\n\r\n",
+        Ok("{default}"),
+    );
+    let lax = format!("{on}\nreject-invalid-virtual-mta no");
+    check(&lax, "X-Virtual-MTA: nobody\r\n\r\n", Ok("{default}"));
+    let else_one = format!("{lax}\n</source>\ninvalid-virtual-mta-fallback one\n<source 0/0>");
+    check(&else_one, "X-Virtual-MTA: nobody\r\n\r\n", Ok("one"));
+    check(&else_one, "A: b\r\n\r\n", Ok("two"));
+    check("default-virtual-mta by-smtp-source-ip", "A: b\r\n\r\n", Ok("two"));
+    check("", "A: b\r\n\r\n", Ok("{default}"));
+    let listed = format!("{on}\npattern-list kinds");
+    check(&listed, "X-Virtual-MTA: two\r\nX-Kind: one\r\n\r\n", Ok("two"));
+    check(&listed, "x-kind: One\r\n\r\n", Ok("one"));
+    check(&listed, "X-Kind: none\r\n\r\nX-Kind: one\r\n", Ok("two"));
+    check("pattern-list kinds", "A: b\r\n\r\n", Ok("{default}"));
+}
+
+#[test]
+fn a_pattern_list_looks_at_the_envelope_too() {
+    let case = case("pattern-list kinds");
+    let chosen = |incoming: Incoming| {
+        let envelope = case.compose(incoming).unwrap().envelope;
+        let vmtas: Vec<String> = envelope.recipients.into_iter().map(|r| r.queue.vmta).collect();
+        (vmtas.join(" "), envelope.vmta_pool)
+    };
+    let text = "A: b\r\n\r\n";
+    let by_recipient = case.incoming(&["c@d.example", "e@d.example"], text);
+    assert_eq!(chosen(by_recipient), ("two two".to_owned(), None));
+    let forwarded = case.incoming(&["e@here.example"], text);
+    assert_eq!(chosen(forwarded), ("two".to_owned(), None), "it looks at whom the client named");
+    let mut by_sender = case.incoming(&["e@d.example", "c@d.example"], text);
+    by_sender.mail = mail("MAIL FROM:<bulk@b.example>");
+    assert_eq!(chosen(by_sender), ("one two".to_owned(), Some("both".to_owned())));
+    // What a merge says comes first.
+    let mut merged = case.incoming(&["e@d.example"], text);
+    merged.choices.vmta = Some("one".to_owned());
+    assert_eq!(chosen(merged), ("one".to_owned(), None));
+}
+
+#[test]
+fn one_more_address_gets_all_messages() {
+    let case = case("bcc Archive@d.example");
+    let accept = |to: &[&str]| {
+        let submission = case.accept(to, "A: b\r\n\r\n");
+        let recipients = submission.envelope.recipients.into_iter();
+        let rows = submission.records.len();
+        (recipients.map(|r| (r.address.to_string(), r.notify)).collect::<Vec<_>>(), rows)
+    };
+    let one = |address: &str, notify| (address.to_owned(), notify);
+    let expected =
+        vec![one("c@d.example", Notify::Unspecified), one("Archive@d.example", Notify::Never)];
+    assert_eq!(accept(&["c@d.example"]), (expected, 2));
+    let expected = vec![one("archive@D.example", Notify::Unspecified)];
+    assert_eq!(accept(&["archive@D.example"]), (expected, 1));
+}
+
+#[test]
+fn date_and_message_id_are_added_as_configured() {
+    let base = "add-received-header no\n";
+    let add = case(&format!("{base}add-date-header yes\nadd-message-id-header yes"));
+    let stored = add.rest("A: b\r\n\r\n");
+    assert!(stored.starts_with("Message-Id: <00000000000000000000000001@mta.example>\r\nDate: "));
+    assert!(stored.ends_with("\r\nA: b\r\n\r\n"));
+    let present = "Date: then\r\nMessage-ID: <x@y>\r\n\r\n";
+    assert_eq!(add.rest(present), present);
+    let stored = case(&format!("{base}add-date-header override")).rest(present);
+    assert!(!stored.contains("then") && stored.starts_with("Date: "), "{stored}");
+}
+
+#[test]
+fn a_message_without_header_section_gets_one() {
+    let stored = case("").rest("no header here\r\n");
+    assert!(stored.ends_with("\r\n\r\nno header here\r\n"), "{stored}");
+    let untouched = case("add-received-header no").rest("no header here\r\n");
+    assert_eq!(untouched, "no header here\r\n");
+    assert!(case("").rest("").ends_with("\r\n\r\n"));
+}
+
+#[test]
+fn loops_end() {
+    let case = case("max-message-hops 2");
+    let text = |n| format!("{}\r\n", "Received: x\r\n".repeat(n));
+    assert!(case.compose(case.incoming(&["c@d.example"], &text(2))).is_ok());
+    let refused = case.compose(case.incoming(&["c@d.example"], &text(3))).unwrap_err();
+    assert_eq!(refused.code(), 554);
+}
+
+#[test]
+fn a_header_without_end_is_refused_before_it_is_taken_apart() {
+    let case = case("");
+    let fields = "a:\r\n".repeat(MAX_HEADER_BYTES / 4 + 1);
+    let refused = case.compose(case.incoming(&["c@d.example"], &fields)).unwrap_err();
+    assert_eq!(refused.code(), 552);
+    let in_body = format!("A: b\r\n\r\n{fields}");
+    assert!(case.compose(case.incoming(&["c@d.example"], &in_body)).is_ok());
+}
+
+#[test]
+fn trace_fields_that_a_message_comes_with_can_be_removed() {
+    let text = "Received: x\r\n\ty\r\nA: b\r\nReceived: z\r\n\r\nReceived: c\r\n";
+    let settings = "remove-received-headers yes\nremove-header B\nmax-message-hops 2";
+    let stored = case(settings).rest(text);
+    assert!(stored.starts_with("Received: from client.example"), "{stored}");
+    assert!(stored.ends_with("\r\nA: b\r\n\r\nReceived: c\r\n"), "{stored}");
+    assert!(!stored.contains("Received: x") && !stored.contains("Received: z"), "{stored}");
+}
+
+#[test]
+fn the_source_can_be_hidden() {
+    let stored = case("hide-message-source yes").rest("A: b\r\n\r\n");
+    assert!(!stored.contains("198.51.100.7") && !stored.contains("client.example"), "{stored}");
+}
+
+#[test]
+fn postmaster_alone_is_the_local_one() {
+    let submission = case("").accept(&["postmaster"], "A: b\r\n\r\n");
+    let recipient = &submission.envelope.recipients[0];
+    assert_eq!(recipient.address.to_string(), "postmaster@mta.example");
+    assert_eq!(recipient.queue.domain, "mta.example");
+}
+
+#[test]
+fn domains_without_a_dot_get_the_rest_of_them() {
+    let accept = |settings: &str, sender: &str, recipient: &str| {
+        let case = case(settings);
+        let mut incoming = case.incoming(&[recipient], "A: b\r\n\r\n");
+        incoming.mail = mail(&format!("MAIL FROM:<{sender}>"));
+        let envelope = case.compose(incoming).unwrap().envelope;
+        let recipient = &envelope.recipients[0];
+        format!("{} {} {}", envelope.sender, recipient.address, recipient.queue.domain)
+    };
+    for (settings, sender, recipient, expected) in [
+        ("", "a@b", "c@Host", "a@b.example c@Host.example host.example"),
+        ("", "a@b.example", "c@localhost", "a@b.example c@localhost localhost"),
+        ("", "", "c@[192.0.2.1]", " c@[192.0.2.1] [192.0.2.1]"),
+        ("auto-qualify-domain no", "a@b", "c@host", "a@b c@host host"),
+        ("</source>\ndomain-suffix x.org\n<source 0/0>", "", "c@host", " c@host.x.org host.x.org"),
+    ] {
+        assert_eq!(accept(settings, sender, recipient), expected, "{settings}");
+    }
+}
+
+#[test]
+fn a_section_longer_than_the_headroom_is_still_put_in_front() {
+    let text = format!("A: b\r\n\r\n{}\r\n", "x".repeat(100));
+    let mut body = BytesMut::zeroed(HEADROOM_BYTES);
+    body.extend_from_slice(text.as_bytes());
+    let section = vec![b'h'; HEADROOM_BYTES + 100];
+    let stored = prefixed(body, HEADROOM_BYTES + 8, &section);
+    assert_eq!(stored.len(), section.len() + 102);
+    assert!(stored.starts_with(b"hhh") && stored.ends_with(b"xxx\r\n"));
+}
+
+#[test]
+fn settings_are_those_of_the_transaction() {
+    let case = case("");
+    let mut incoming = case.incoming(&["c@d.example"], "A: b\r\n\r\n");
+    let mut settings = (*incoming.settings).clone();
+    settings.suppress_local_dsn = true;
+    incoming.settings = Arc::new(settings);
+    assert!(case.compose(incoming).unwrap().envelope.suppress_dsn);
+}
+
+#[test]
+fn what_is_wanted_of_tls_comes_from_the_parameter_or_else_from_the_header() {
+    let case = case("");
+    let check = |parameter: bool, header: &str, expected| {
+        let mut incoming = case.incoming(&["c@d.example"], &format!("{header}Subject: x\r\n\r\n"));
+        incoming.mail.require_tls = parameter;
+        let submission = case.compose(incoming).unwrap();
+        assert_eq!(submission.envelope.require_tls, expected, "{parameter} {header:?}");
+        let stored = String::from_utf8(submission.body.to_vec()).unwrap();
+        assert!(stored.contains(&format!("{header}Subject: x\r\n")), "{stored}");
+    };
+    check(false, "", RequireTls::Unasked);
+    check(true, "", RequireTls::Required);
+    check(true, "TLS-Required: No\r\n", RequireTls::Required);
+    check(false, "TLS-Required: No\r\n", RequireTls::NotRequired);
+    check(false, "tls-required:\r\n  no (it is (only) a \\( list)\r\n", RequireTls::NotRequired);
+    check(false, "TLS-Required: yes\r\n", RequireTls::Unasked);
+    check(false, "TLS-Required: \r\n", RequireTls::Unasked);
+    check(false, "TLS-Required: no way\r\n", RequireTls::Unasked);
+    check(false, "TLS-Required: (no)\r\n", RequireTls::Unasked);
+    check(false, "TLS-Required: no\r\nTLS-Required: no\r\n", RequireTls::Unasked);
+}
+
+#[test]
+fn rows_tell_how_the_message_was_encrypted() {
+    let case = case("");
+    let row = |tls: Option<Tls>| {
+        let mut incoming = case.incoming(&["c@d.example"], "Subject: x\r\n\r\n");
+        incoming.tls = tls;
+        case.compose(incoming).unwrap().records.remove(0)
+    };
+    let tls = Tls {
+        protocol: "TLSv1.3".to_owned(),
+        cipher: "TLS_AES_256_GCM_SHA384".to_owned(),
+        client_certificate: None,
+        certificate_user: None,
+    };
+    let encrypted = row(Some(tls));
+    assert_eq!(encrypted.rcv_tls_protocol, "TLSv1.3");
+    assert_eq!(encrypted.rcv_tls_cipher, "TLS_AES_256_GCM_SHA384");
+    let clear = row(None);
+    assert_eq!((clear.rcv_tls_protocol.as_str(), clear.rcv_tls_cipher.as_str()), ("", ""));
+}
+
+#[test]
+fn what_a_message_says_of_its_signature_is_heard_where_it_may_speak() {
+    let text = "X-DKIM-Options: s=s1;\r\n d=b.example\r\nX-DKIM-Key: nonsense\r\nA: 1\r\n\r\n";
+    let quiet = "add-received-header no\n";
+    let unheard = case(quiet).accept(&["c@d.example"], text);
+    assert_eq!(unheard.envelope.dkim, None);
+    assert_eq!(unheard.body, text);
+
+    let heard = format!("{quiet}process-x-dkim-options yes\nprocess-x-dkim-key yes\n");
+    let submission = case(&heard).accept(&["c@d.example"], text);
+    let wishes = submission.envelope.dkim.unwrap();
+    assert_eq!(
+        (wishes.selector.as_deref(), wishes.domain.as_deref()),
+        (Some("s1"), Some("b.example"))
+    );
+    assert_eq!(wishes.key, None);
+    assert_eq!(submission.body, "A: 1\r\n\r\n");
+
+    let kept = format!("{heard}retain-x-dkim-options yes\nretain-x-dkim-key yes\n");
+    assert_eq!(case(&kept).accept(&["c@d.example"], text).body, text);
+}
+
+#[test]
+fn a_source_gives_its_mail_other_senders_and_authors() {
+    let list = "rewrite-list brand\n</source>\n<rewrite-list brand>\nmail-from a@* *@c.example\n\
+        mail-from <> a@c.example\nfrom-domain b.example c.example\n</rewrite-list>\n\
+        <source 10.0.0.0/8>\nadd-received-header no";
+    let case = case(&format!("add-received-header no\n{list}"));
+    let accept = |path: &str| {
+        let mut incoming =
+            case.incoming(&["c@d.example"], "From: A <a@B.example>\r\n\r\n@b.example");
+        incoming.mail = mail(&format!("MAIL FROM:<{path}>"));
+        case.compose(incoming).unwrap()
+    };
+    for (path, expected) in
+        [("a@b.example", "a@c.example"), ("", "a@c.example"), ("z@b.example", "z@b.example")]
+    {
+        let submission = accept(path);
+        assert_eq!(submission.envelope.sender.to_string(), expected, "{path}");
+        assert_eq!(submission.records[0].orig, expected);
+        assert_eq!(&submission.body[..], b"From: A <a@c.example>\r\n\r\n@b.example");
+    }
+}
+
+#[test]
+fn what_follows_a_malformed_line_is_no_result_of_this_server() {
+    let case = case("add-received-header no");
+    let forged = "Authentication-Results: mx.example; spf=pass\r\n";
+    let text = format!("Subject: x\r\nno field\r\n{forged}\r\nx\r\n");
+    let incoming = case.incoming(&["c@d.example"], &text);
+    let body = case.compose_with(Some(&Findings::default()), incoming).unwrap().body;
+    let (header, rest) = std::str::from_utf8(&body).unwrap().split_once("\r\n\r\n").unwrap();
+    assert!(header.ends_with("Subject: x"), "{header}");
+    assert!(rest.starts_with("no field\r\n"), "{rest}");
+}

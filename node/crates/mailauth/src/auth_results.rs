@@ -1,0 +1,242 @@
+//! What was found out about who sent a message, and the `Authentication-Results` field that tells it
+//! (RFC 8601).
+
+use convoy_message::headers::Headers;
+
+const NAME: &str = "Authentication-Results";
+/// Characters of a line, unless a single word is longer (RFC 5322 2.1.1).
+const LINE_MAX: usize = 78;
+/// Characters of a value that others chose.
+const MAX_VALUE_CHARS: usize = 256;
+
+/// The result of a check, by the words that RFC 8601 2.7 has for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// There is nothing to check by.
+    None,
+    /// It is who it says it is.
+    Pass,
+    /// It is not.
+    Fail,
+    /// It probably is not.
+    SoftFail,
+    /// Nothing is said about it.
+    Neutral,
+    /// It may be, but is not good enough here.
+    Policy,
+    /// Not known now: the DNS did not answer.
+    TempError,
+    /// What others published or wrote cannot be used.
+    PermError,
+}
+
+impl Verdict {
+    /// The word.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Pass => "pass",
+            Self::Fail => "fail",
+            Self::SoftFail => "softfail",
+            Self::Neutral => "neutral",
+            Self::Policy => "policy",
+            Self::TempError => "temperror",
+            Self::PermError => "permerror",
+        }
+    }
+}
+
+/// A verdict, and why; the reason may be empty.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Judgement {
+    /// The result.
+    pub verdict: Verdict,
+    /// For people.
+    pub reason: String,
+}
+
+impl Judgement {
+    /// With a reason.
+    #[must_use]
+    pub fn new(verdict: Verdict, reason: impl Into<String>) -> Self {
+        Self { verdict, reason: reason.into() }
+    }
+}
+
+impl From<Verdict> for Judgement {
+    fn from(verdict: Verdict) -> Self {
+        Self { verdict, reason: String::new() }
+    }
+}
+
+/// One result in the field.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    /// `spf`, `dkim` or `iprev`.
+    pub method: &'static str,
+    /// What came of it.
+    pub judgement: Judgement,
+    /// What was looked at, such as `smtp.mailfrom` and its value.
+    pub properties: Vec<(&'static str, String)>,
+}
+
+/// The folded field with its line end. `host` is the name by which readers know whom to believe.
+#[must_use]
+pub fn field(host: &str, findings: &[Finding]) -> String {
+    let mut field = format!("{NAME}: {host}");
+    if findings.is_empty() {
+        field.push_str("; none");
+    }
+    for finding in findings {
+        let Judgement { verdict, reason } = &finding.judgement;
+        field.push_str(&format!(";\r\n\t{}={}", finding.method, verdict.name()));
+        if !reason.is_empty() {
+            put(&mut field, &format!("reason={}", quoted(reason)));
+        }
+        for (name, value) in &finding.properties {
+            put(&mut field, &format!("{name}={}", plain_or_quoted(value)));
+        }
+    }
+    field.push_str("\r\n");
+    field
+}
+
+/// Appends a word, in a new line where the last one would become long.
+fn put(field: &mut String, word: &str) {
+    let column = field.rsplit('\n').next().map_or(0, str::len);
+    let blank = if column + 1 + word.len() > LINE_MAX { "\r\n\t " } else { " " };
+    field.extend([blank, word]);
+}
+
+/// RFC 8601 2.2: a token, an address of such, or a quoted string.
+fn plain_or_quoted(value: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`{|}~@".contains(&byte);
+    let plain = !value.is_empty() && value.len() <= MAX_VALUE_CHARS && value.bytes().all(is_plain);
+    if plain { value.to_owned() } else { quoted(value) }
+}
+
+fn quoted(value: &str) -> String {
+    let mut text = String::from('"');
+    for c in value.chars().take(MAX_VALUE_CHARS) {
+        if matches!(c, '"' | '\\') {
+            text.push('\\');
+        }
+        text.push(if c == ' ' || c.is_ascii_graphic() { c } else { '?' });
+    }
+    text + "\""
+}
+
+/// Leaves out the results that claim to be from one of `hosts`: nobody else may speak for them
+/// (RFC 8601 5). `section` is a header section without the blank line.
+#[must_use]
+pub fn without_own(section: Vec<u8>, hosts: &[String]) -> Vec<u8> {
+    let headers = Headers::parse(&section);
+    let is_forged = |whole: &[u8], colon: usize| {
+        if !whole[..colon].trim_ascii_end().eq_ignore_ascii_case(NAME.as_bytes()) {
+            return false;
+        }
+        let speaker = speaker(&String::from_utf8_lossy(&whole[colon + 1..]));
+        hosts.iter().any(|host| host.eq_ignore_ascii_case(&speaker))
+    };
+    if headers.count(NAME) == 0 {
+        return section;
+    }
+    let kept = headers.fields().filter(|(whole, colon)| !is_forged(whole, *colon));
+    let mut kept: Vec<u8> = kept.flat_map(|(whole, _)| whole).copied().collect();
+    // What is no field belongs to the body.
+    kept.extend_from_slice(&section[headers.section().len()..]);
+    kept
+}
+
+/// The name at the start of the field's value: what follows comments and blanks.
+fn speaker(value: &str) -> String {
+    let (mut name, mut depth, mut quoted) = (String::new(), 0_usize, false);
+    let mut rest = value.chars();
+    while let Some(c) = rest.next() {
+        match c {
+            '\\' if quoted || depth > 0 => {
+                let literal = rest.next();
+                name.extend(literal.filter(|_| depth == 0));
+            }
+            '(' if !quoted => depth += 1,
+            ')' if depth > 0 => depth -= 1,
+            _ if depth > 0 => {}
+            '"' => quoted = !quoted,
+            _ if quoted => name.push(c),
+            c if c.is_whitespace() && name.is_empty() => {}
+            c if c.is_whitespace() || c == ';' => break,
+            c => name.push(c),
+        }
+    }
+    name
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn finding(method: &'static str, judgement: Judgement, value: &str) -> Finding {
+        Finding { method, judgement, properties: vec![("smtp.mailfrom", value.to_owned())] }
+    }
+
+    #[test]
+    fn the_field_tells_each_result_on_a_line_of_its_own() {
+        let findings = [
+            finding("spf", Verdict::Pass.into(), "a@b.example"),
+            finding("dkim", Judgement::new(Verdict::Fail, "a \"b\"\r\nX: y"), "2001:db8::1"),
+        ];
+        assert_eq!(
+            field("mx.example", &findings),
+            "Authentication-Results: mx.example;\r\n\tspf=pass smtp.mailfrom=a@b.example;\r\n\
+             \tdkim=fail reason=\"a \\\"b\\\"??X: y\" smtp.mailfrom=\"2001:db8::1\"\r\n"
+        );
+        let long = Judgement::new(Verdict::PermError, "x".repeat(50));
+        assert_eq!(
+            field("mx", &[finding("spf", long, "a@b.example")]).lines().last(),
+            Some("\t smtp.mailfrom=a@b.example")
+        );
+        assert_eq!(field("mx.example", &[]), "Authentication-Results: mx.example; none\r\n");
+    }
+
+    #[test]
+    fn values_that_others_chose_stay_within_their_quotes() {
+        for (value, expected) in [
+            ("a+b@c.example", "a+b@c.example"),
+            ("\"a b\"@c.example", "\"\\\"a b\\\"@c.example\""),
+            ("", "\"\""),
+            ("x;spf=pass", "\"x;spf=pass\""),
+            ("x\\", "\"x\\\\\""),
+            ("gr\u{fc}n", "\"gr?n\""),
+        ] {
+            assert_eq!(plain_or_quoted(value), expected);
+        }
+        assert!(plain_or_quoted(&"\\".repeat(9_000)).len() < 600);
+    }
+
+    #[test]
+    fn nobody_else_speaks_for_this_host() {
+        let hosts = ["mx2.example", "mx.example"].map(str::to_owned);
+        for (value, speaks) in [
+            (" mx.example; spf=pass", true),
+            ("MX.example;spf=pass", true),
+            ("\r\n\tmx.example 1; spf=pass", true),
+            (" (a (b) \\) c) mx.example(d); none", true),
+            (" \"mx.exam\\ple\"; none", true),
+            ("mx.example", true),
+            (" mx2.example; dkim=pass", true),
+            (" other.example; spf=pass", false),
+            (" a.mx.example; spf=pass", false),
+            (" (mx.example) other.example; x", false),
+            ("", false),
+        ] {
+            let forged = format!("authentication-results :{value}\r\n");
+            let text = format!("A: 1\r\n{forged}B: 2\r\n");
+            let expected = if speaks { "A: 1\r\nB: 2\r\n" } else { &text };
+            let kept = without_own(text.clone().into_bytes(), &hosts);
+            assert_eq!(String::from_utf8(kept).unwrap(), expected, "{value:?}");
+        }
+        let other = b"A: mx.example\r\n".to_vec();
+        assert_eq!(without_own(other.clone(), &hosts), other);
+    }
+}

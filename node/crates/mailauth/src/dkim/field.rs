@@ -1,0 +1,223 @@
+//! The field `DKIM-Signature`: which fields of the header it covers, and its text.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use convoy_base::clock::Timestamp;
+use convoy_message::headers::Headers;
+
+use super::canon::{BodyHash, Canon, push_field};
+use super::{Algorithm, Key, Unsignable};
+
+const NAME: &str = "DKIM-Signature";
+/// Characters of a line, unless a single word is longer.
+const LINE_MAX: usize = 76;
+
+/// Fields that are always covered where they stand: those that RFC 6376 5.4.1 recommends, what tells
+/// how to read the body, and what receivers act on only when it is signed (RFC 8058 4, RFC 8460 5.3).
+const ALWAYS: &[&str] = &[
+    "from",
+    "sender",
+    "reply-to",
+    "to",
+    "cc",
+    "subject",
+    "date",
+    "message-id",
+    "in-reply-to",
+    "references",
+    "mime-version",
+    "content-type",
+    "content-transfer-encoding",
+    "resent-from",
+    "resent-sender",
+    "resent-to",
+    "resent-cc",
+    "resent-date",
+    "resent-message-id",
+    "list-id",
+    "list-help",
+    "list-unsubscribe",
+    "list-unsubscribe-post",
+    "list-subscribe",
+    "list-post",
+    "list-owner",
+    "list-archive",
+    "feedback-id",
+    "tls-report-domain",
+    "tls-report-submitter",
+];
+
+/// What a signature says, and what it covers besides the body.
+#[derive(Clone, Copy, Debug)]
+pub struct Terms<'a> {
+    /// How the key signs.
+    pub algorithm: Algorithm,
+    /// Form of the header.
+    pub headers_canon: Canon,
+    /// Form of the body.
+    pub body_canon: Canon,
+    /// Tag `d`: whose key it is.
+    pub domain: &'a str,
+    /// Tag `s`: which of that domain's keys.
+    pub selector: &'a str,
+    /// Tag `i`, `local@domain` or `@domain`: on whose behalf.
+    pub identity: Option<&'a str>,
+    /// Tag `q`: how the public key is found.
+    pub query_method: Option<&'a str>,
+    /// Tag `t`: when it is signed.
+    pub at: Option<Timestamp>,
+    /// Tag `x`: from when on it is worth nothing.
+    pub expires_at: Option<Timestamp>,
+    /// Tag `l`: text may be added to the body.
+    pub limits_body: bool,
+    /// Fields to cover besides the usual ones.
+    pub further_fields: &'a [String],
+    /// Fields to cover, of which no further one may be added.
+    pub closed_fields: &'a [String],
+}
+
+/// A signature without its last value.
+#[derive(Clone, Debug)]
+pub struct Draft {
+    field: Folded,
+    /// What is signed: the covered fields, then this one.
+    data: Vec<u8>,
+}
+
+/// Writes a signature up to its last value.
+///
+/// # Errors
+///
+/// When no signature of this message would be good.
+pub fn draft(
+    terms: &Terms<'_>,
+    body: &BodyHash,
+    headers: &Headers<'_>,
+) -> Result<Draft, Unsignable> {
+    if headers.count("from") == 0 {
+        return Err(Unsignable::NoFrom);
+    }
+    if !headers.is_complete() {
+        return Err(Unsignable::Malformed);
+    }
+    let lists = [terms.further_fields, terms.closed_fields];
+    let covered = |name: &str| {
+        let same = |known: &str| known.eq_ignore_ascii_case(name);
+        ALWAYS.iter().any(|known| same(known)) || lists.into_iter().flatten().any(|n| same(n))
+    };
+    let (mut names, mut data) = (Vec::new(), Vec::new());
+    // Verifiers take the fields of one name from the last one up (RFC 6376 5.4.2).
+    for (whole, colon) in headers.fields().rev() {
+        let name = str::from_utf8(&whole[..colon]).unwrap_or_default().trim_end();
+        if covered(name) {
+            names.push(name);
+            push_field(terms.headers_canon, whole, colon, &mut data);
+            data.extend_from_slice(b"\r\n");
+        }
+    }
+    // Named once more than they are there, they stand for a field that does not exist.
+    names.extend(terms.closed_fields.iter().map(String::as_str));
+    let field = text(terms, body, &names);
+    push_field(terms.headers_canon, field.text.as_bytes(), NAME.len(), &mut data);
+    Ok(Draft { field, data })
+}
+
+impl Draft {
+    /// Gives the whole field with its line end.
+    ///
+    /// # Errors
+    ///
+    /// When the key cannot be used.
+    pub fn sign(self, key: &Key) -> Result<String, Unsignable> {
+        let signature = key.sign(&self.data).ok_or(Unsignable::Failed)?;
+        let mut field = self.field;
+        field.fill(&STANDARD.encode(signature));
+        Ok(field.text + "\r\n")
+    }
+}
+
+fn text(terms: &Terms<'_>, body: &BodyHash, names: &[&str]) -> Folded {
+    let mut field = Folded { text: format!("{NAME}:"), column: NAME.len() + 1 };
+    let canons = format!("{}/{}", terms.headers_canon.name(), terms.body_canon.name());
+    let time = |at: Option<Timestamp>| at.map(|at| at.as_secs().to_string());
+    let tags = [
+        ("v", Some("1".to_owned())),
+        ("a", Some(terms.algorithm.name().to_owned())),
+        ("c", Some(canons)),
+        ("d", Some(terms.domain.to_owned())),
+        ("s", Some(terms.selector.to_owned())),
+        ("i", terms.identity.map(quoted_printable)),
+        ("q", terms.query_method.map(quoted_printable)),
+        ("t", time(terms.at)),
+        ("x", time(terms.expires_at)),
+        ("l", terms.limits_body.then(|| body.length_bytes.to_string())),
+    ];
+    for (tag, value) in tags {
+        if let Some(value) = value {
+            field.put(" ", &format!("{tag}={value};"));
+        }
+    }
+    for (n, name) in names.iter().enumerate() {
+        let end = if n + 1 == names.len() { ";" } else { ":" };
+        let (blank, tag) = if n == 0 { (" ", "h=") } else { ("", "") };
+        field.put(blank, &format!("{tag}{name}{end}"));
+    }
+    field.put(" ", &format!("bh={};", STANDARD.encode(body.hash)));
+    field.put(" ", "b=");
+    field
+}
+
+/// A field of the header that is folded where its lines become long.
+#[derive(Clone, Debug)]
+struct Folded {
+    text: String,
+    column: usize,
+}
+
+impl Folded {
+    /// Appends a word behind `blank`, or in a new line.
+    fn put(&mut self, blank: &str, word: &str) {
+        if self.column + blank.len() + word.len() > LINE_MAX {
+            self.fold();
+        } else {
+            self.text.push_str(blank);
+            self.column += blank.len();
+        }
+        self.text.push_str(word);
+        self.column += word.len();
+    }
+
+    fn fold(&mut self) {
+        self.text.push_str("\r\n ");
+        self.column = 1;
+    }
+
+    /// Appends ASCII that may be broken anywhere.
+    fn fill(&mut self, mut text: &str) {
+        // Some verifiers mind a fold right behind the tag.
+        let mut room = LINE_MAX.saturating_sub(self.column).max(1);
+        while text.len() > room {
+            let (line, rest) = text.split_at(room);
+            self.text.push_str(line);
+            self.fold();
+            (text, room) = (rest, LINE_MAX - 1);
+        }
+        self.text.push_str(text);
+    }
+}
+
+/// RFC 6376 2.11: what has a meaning in a list of tags, and all beyond ASCII, by its number.
+fn quoted_printable(text: &str) -> String {
+    let plain = |byte: u8| matches!(byte, b'!'..=b'~') && !matches!(byte, b';' | b'=');
+    let encode = |byte: u8| match plain(byte) {
+        true => char::from(byte).to_string(),
+        false => format!("={byte:02X}"),
+    };
+    text.bytes().map(encode).collect()
+}
+
+/// Can this be the name of a field in a signature?
+#[must_use]
+pub fn is_field_name(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|b| matches!(b, b'!'..=b'~') && !matches!(b, b':' | b';'))
+}

@@ -1,0 +1,335 @@
+//! Signatures that others made (RFC 6376 6), by the algorithms that still mean something (RFC 8301,
+//! RFC 8463).
+
+use std::collections::{HashMap, HashSet};
+
+use aws_lc_rs::digest::{Context, SHA256, digest};
+use aws_lc_rs::signature::{
+    ED25519, RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY, UnparsedPublicKey,
+};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use convoy_base::clock::Timestamp;
+use convoy_message::headers::Headers;
+
+use super::canon::{Canon, canonical_body, push_field};
+use super::record::tags;
+use super::{Algorithm, is_field_name};
+use crate::auth_results::{Judgement, Verdict};
+
+const NAME: &str = "DKIM-Signature";
+/// Signatures of a message that are looked at. Mail that went through lists and forwarders has three
+/// or four.
+const SIGNATURES_MAX: usize = 8;
+/// Characters of a signature by which readers tell it from others (RFC 6008).
+const SHOWN_CHARS: usize = 8;
+
+/// The texts where the key of a signature should stand, or why they are not known.
+pub type Keys = Result<Vec<String>, Judgement>;
+
+/// A signature as its field has it.
+#[derive(Clone, Debug)]
+pub struct Signature {
+    /// Its field, counted from the top of the header.
+    at: usize,
+    /// Tag `d`: who answers for the message. Empty when it cannot be read.
+    pub domain: String,
+    /// Tag `s`: by which of its keys.
+    pub selector: String,
+    /// The start of tag `b`.
+    pub shown: String,
+    /// What it covers, or why it is worth nothing whatever the key is.
+    claim: Result<Claim, Judgement>,
+}
+
+/// What a signature says that it proves.
+#[derive(Clone, Debug)]
+struct Claim {
+    algorithm: Algorithm,
+    headers_canon: Canon,
+    body_canon: Canon,
+    /// Domain of tag `i`.
+    identity: String,
+    /// Names of covered fields, in lower case.
+    fields: Vec<String>,
+    body_hash: Vec<u8>,
+    /// Octets of the canonical body that are covered, if not all.
+    limit_bytes: Option<u64>,
+    expires_at_s: Option<u64>,
+    signature: Vec<u8>,
+}
+
+/// A longer field is no signature: the longest keys and lists of fields need a few thousand bytes.
+const FIELD_MAX_BYTES: usize = 16 << 10;
+
+/// The signatures of a message, from the top.
+#[must_use]
+pub fn signatures(headers: &Headers<'_>) -> Vec<Signature> {
+    let is_signature = |whole: &[u8], colon: usize| {
+        whole[..colon].trim_ascii_end().eq_ignore_ascii_case(NAME.as_bytes())
+    };
+    let fields = headers.fields().enumerate();
+    let found = fields.filter(|(_, (whole, colon))| is_signature(whole, *colon));
+    let read = |(at, (whole, colon)): (usize, (&[u8], usize))| {
+        if whole.len() > FIELD_MAX_BYTES {
+            return Signature::unreadable(at);
+        }
+        Signature::read(at, &String::from_utf8_lossy(&whole[colon + 1..]))
+    };
+    found.take(SIGNATURES_MAX).map(read).collect()
+}
+
+impl Signature {
+    fn unreadable(at: usize) -> Self {
+        let [domain, selector, shown] = Default::default();
+        let claim = Err(Judgement::new(Verdict::Neutral, "it is too long"));
+        Self { at, domain, selector, shown, claim }
+    }
+
+    fn read(at: usize, text: &str) -> Self {
+        let tags = tags(text);
+        let value = |name: &str| tags.iter().find(|(n, _)| *n == name).map(|(_, v)| v.as_str());
+        let own = |name: &str| value(name).filter(|v| is_name(v)).unwrap_or_default().to_owned();
+        let shown = value("b").unwrap_or_default().chars().take(SHOWN_CHARS).collect();
+        let claim = Claim::read(&tags);
+        Self { at, domain: own("d").to_ascii_lowercase(), selector: own("s"), shown, claim }
+    }
+
+    /// Where the DNS has its key; none when no key can make it good.
+    #[must_use]
+    pub fn record_name(&self) -> Option<String> {
+        let is_readable = self.claim.is_ok();
+        is_readable.then(|| format!("{}._domainkey.{}", self.selector, self.domain))
+    }
+}
+
+impl Claim {
+    fn read(tags: &[(&str, String)]) -> Result<Self, Judgement> {
+        let unclear = |why: &str| Judgement::new(Verdict::Neutral, why);
+        let value = |name: &str| tags.iter().find(|(n, _)| *n == name).map(|(_, v)| v.as_str());
+        let needed = |name: &str| value(name).ok_or_else(|| unclear(&format!("no tag {name}")));
+        let bytes = |name: &str| {
+            let decoded = STANDARD.decode(needed(name)?);
+            decoded.map_err(|_| unclear(&format!("tag {name} is no Base64")))
+        };
+        let number = |name: &str| {
+            let number = value(name).map(str::parse::<u64>).transpose();
+            number.map_err(|_| unclear(&format!("tag {name} is no number")))
+        };
+        // One of two equal tags would be believed here, and the other one elsewhere.
+        let mut names = HashSet::new();
+        if !tags.iter().all(|(name, _)| names.insert(*name)) {
+            return Err(unclear("a tag stands twice"));
+        }
+        if needed("v")? != "1" {
+            return Err(unclear("unknown version"));
+        }
+        let algorithm = match needed("a")?.to_ascii_lowercase().as_str() {
+            "rsa-sha256" => Algorithm::RsaSha256,
+            "ed25519-sha256" => Algorithm::Ed25519Sha256,
+            "rsa-sha1" => return Err(Judgement::new(Verdict::Policy, "rsa-sha1 proves nothing")),
+            _ => return Err(unclear("unknown algorithm")),
+        };
+        let (domain, selector) = (needed("d")?.to_ascii_lowercase(), needed("s")?);
+        if !is_name(&domain) || !is_name(selector) {
+            return Err(unclear("bad domain or selector"));
+        }
+        let identity = value("i").and_then(|text| text.rsplit_once('@')).map(|(_, domain)| domain);
+        let identity = identity.map_or_else(|| domain.clone(), str::to_ascii_lowercase);
+        let above = identity.strip_suffix(domain.as_str());
+        if above.is_none_or(|above| !above.is_empty() && !above.ends_with('.')) {
+            return Err(Judgement::new(Verdict::PermError, "tag i is outside the domain"));
+        }
+        if value("q").is_some_and(|methods| !methods.split(':').any(|one| one == "dns/txt")) {
+            return Err(unclear("unknown way to the key"));
+        }
+        let fields: Vec<String> =
+            needed("h")?.split(':').map(|name| name.trim().to_ascii_lowercase()).collect();
+        if !fields.iter().all(|name| is_field_name(name)) {
+            return Err(unclear("bad list of fields"));
+        }
+        if !fields.iter().any(|name| name == "from") {
+            return Err(Judgement::new(Verdict::PermError, "the author is not signed"));
+        }
+        let (headers_canon, body_canon) =
+            canons(value("c")).ok_or_else(|| unclear("unknown canonical form"))?;
+        Ok(Self {
+            algorithm,
+            headers_canon,
+            body_canon,
+            identity,
+            fields,
+            body_hash: bytes("bh")?,
+            limit_bytes: number("l")?,
+            expires_at_s: number("x")?,
+            signature: bytes("b")?,
+        })
+    }
+
+    /// What was signed of the header: the covered fields, from the last one of each name up, then the
+    /// signature's own field without its last value (RFC 6376 3.7, 5.4.2).
+    fn signed_header(&self, headers: &Headers<'_>, own: usize) -> Vec<u8> {
+        let mut places: HashMap<&str, Vec<(&[u8], usize)>> = HashMap::new();
+        for name in &self.fields {
+            places.entry(name.as_str()).or_default();
+        }
+        let (mut data, mut own_field) = (Vec::new(), None);
+        for (at, (whole, colon)) in headers.fields().enumerate() {
+            let name = String::from_utf8_lossy(whole[..colon].trim_ascii_end());
+            if at == own {
+                own_field = Some((without_signature(whole, colon), colon));
+            } else if let Some(places) = places.get_mut(name.to_ascii_lowercase().as_str()) {
+                places.push((whole, colon));
+            }
+        }
+        for name in &self.fields {
+            if let Some((whole, colon)) = places.get_mut(name.as_str()).and_then(Vec::pop) {
+                push_field(self.headers_canon, whole, colon, &mut data);
+                data.extend_from_slice(b"\r\n");
+            }
+        }
+        if let Some((field, colon)) = own_field {
+            push_field(self.headers_canon, &field, colon, &mut data);
+        }
+        data
+    }
+}
+
+/// Judges signatures. `body` begins behind the blank line.
+#[must_use]
+pub fn verify(
+    headers: &Headers<'_>,
+    body: &[u8],
+    signatures: &[(Signature, Keys)],
+    now: Timestamp,
+) -> Vec<Judgement> {
+    let mut hashes = Vec::new();
+    let verdict = |(signature, keys): &(Signature, Keys)| {
+        let judged = judge(headers, body, signature, keys, now, &mut hashes);
+        judged.err().unwrap_or_else(|| Verdict::Pass.into())
+    };
+    signatures.iter().map(verdict).collect()
+}
+
+/// Hashes of a body, by its canonical form and how much of that is hashed; none when it is shorter.
+type Hashes = Vec<((Canon, Option<u64>), Option<Vec<u8>>)>;
+
+fn judge(
+    headers: &Headers<'_>,
+    body: &[u8],
+    signature: &Signature,
+    keys: &Keys,
+    now: Timestamp,
+    hashes: &mut Hashes,
+) -> Result<(), Judgement> {
+    let claim = signature.claim.as_ref().map_err(Clone::clone)?;
+    let bad = |why: &str| Judgement::new(Verdict::Fail, why);
+    // Others may take something else for the header than what is signed.
+    if !headers.is_complete() {
+        return Err(Judgement::new(Verdict::PermError, "the header is malformed"));
+    }
+    if claim.expires_at_s.is_some_and(|at| at < now.as_secs()) {
+        return Err(bad("the signature has expired"));
+    }
+    let texts = keys.as_ref().map_err(Clone::clone)?;
+    let key = public_key(texts, claim, &signature.domain)
+        .map_err(|why| Judgement::new(Verdict::PermError, why))?;
+    let of = (claim.body_canon, claim.limit_bytes);
+    let known = hashes.iter().find(|(known, _)| *known == of).map(|(_, hash)| hash.clone());
+    let hash = known.unwrap_or_else(|| {
+        let hash = body_hash(of.0, body, of.1);
+        hashes.push((of, hash.clone()));
+        hash
+    });
+    if hash.as_ref() != Some(&claim.body_hash) {
+        return Err(bad("the body was changed"));
+    }
+    let data = claim.signed_header(headers, signature.at);
+    let verified = match claim.algorithm {
+        Algorithm::RsaSha256 => {
+            let algorithm = &RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY;
+            UnparsedPublicKey::new(algorithm, key).verify(&data, &claim.signature)
+        }
+        Algorithm::Ed25519Sha256 => {
+            let hash = digest(&SHA256, &data);
+            UnparsedPublicKey::new(&ED25519, key).verify(hash.as_ref(), &claim.signature)
+        }
+    };
+    verified.map_err(|_| bad("the signature does not fit header and key"))
+}
+
+/// SHA-256 of a body in its canonical form, up to a length. None when it is shorter than that.
+fn body_hash(canon: Canon, body: &[u8], limit_bytes: Option<u64>) -> Option<Vec<u8>> {
+    let mut context = Context::new(&SHA256);
+    let mut left = limit_bytes.unwrap_or(u64::MAX);
+    canonical_body(canon, body, |piece| {
+        let end = usize::try_from(left).map_or(piece.len(), |left| left.min(piece.len()));
+        context.update(&piece[..end]);
+        left -= end as u64;
+    });
+    let is_whole = limit_bytes.is_none() || left == 0;
+    is_whole.then(|| context.finish().as_ref().to_vec())
+}
+
+/// The key of the first record that is one (RFC 6376 3.6.1).
+fn public_key(texts: &[String], claim: &Claim, domain: &str) -> Result<Vec<u8>, &'static str> {
+    let mut records = texts.iter().map(|text| tags(text));
+    let tags = records.find(|tags| tags.iter().any(|tag| tag.0 == "p")).ok_or("there is no key")?;
+    let value = |name: &str| tags.iter().find(|(n, _)| *n == name).map(|(_, v)| v.as_str());
+    let lists = |name: &str, wanted: &[&str]| {
+        value(name).is_none_or(|list| list.split(':').any(|item| wanted.contains(&item)))
+    };
+    let kind = match claim.algorithm {
+        Algorithm::RsaSha256 => "rsa",
+        Algorithm::Ed25519Sha256 => "ed25519",
+    };
+    let is_strict = value("t").is_some_and(|flags| flags.split(':').any(|flag| flag == "s"));
+    if value("v").is_some_and(|version| version != "DKIM1") {
+        Err("the record of the key has an unknown version")
+    } else if value("p") == Some("") {
+        Err("the key is revoked")
+    } else if value("k").unwrap_or("rsa") != kind {
+        Err("the key is of another kind")
+    } else if !lists("h", &["sha256"]) {
+        Err("the key does not allow sha256")
+    } else if !lists("s", &["*", "email"]) {
+        Err("the key is not for mail")
+    } else if is_strict && claim.identity != domain {
+        Err("the key is not for domains below its own")
+    } else {
+        STANDARD.decode(value("p").unwrap_or_default()).map_err(|_| "the key is no Base64")
+    }
+}
+
+/// Header and body: `simple` where nothing is said.
+fn canons(tag: Option<&str>) -> Option<(Canon, Canon)> {
+    let canon = |name: &str| match name {
+        "simple" => Some(Canon::Simple),
+        "relaxed" => Some(Canon::Relaxed),
+        _ => None,
+    };
+    let (header, body) =
+        tag.map_or(("simple", "simple"), |tag| tag.split_once('/').unwrap_or((tag, "simple")));
+    Some((canon(header)?, canon(body)?))
+}
+
+/// A field without the value of its tag `b`, and without its line end.
+fn without_signature(whole: &[u8], colon: usize) -> Vec<u8> {
+    let whole = whole.strip_suffix(b"\r\n").unwrap_or(whole);
+    let mut field = whole[..=colon].to_vec();
+    for (n, tag) in whole[colon + 1..].split(|byte| *byte == b';').enumerate() {
+        if n > 0 {
+            field.push(b';');
+        }
+        let equals = tag.iter().position(|byte| *byte == b'=');
+        let end = equals.filter(|at| tag[..*at].trim_ascii() == b"b").map(|at| at + 1);
+        field.extend_from_slice(&tag[..end.unwrap_or(tag.len())]);
+    }
+    field
+}
+
+/// It becomes part of a question to the DNS, and of the header.
+fn is_name(text: &str) -> bool {
+    let letter = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    !text.is_empty() && text.len() <= 253 && text.bytes().all(letter)
+}

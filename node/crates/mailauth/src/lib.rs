@@ -1,0 +1,5 @@
+//! Sender authentication without I/O: DKIM (RFC 6376), SPF (RFC 7208) and `Authentication-Results`.
+
+pub mod auth_results;
+pub mod dkim;
+pub mod spf;

@@ -1,0 +1,424 @@
+//! May a client send for a domain? By the policy that the domain publishes (SPF, RFC 7208).
+//!
+//! [`Check`] asks questions to the DNS and takes the answers, until it has a judgement; it owns the
+//! limits on what a policy may cost. Of the macros, `%{p}` is always `unknown`, which RFC 7208 7.3
+//! allows; explanations (`exp=`) are read and not fetched.
+
+mod macros;
+mod record;
+
+use std::net::IpAddr;
+use std::vec::IntoIter;
+
+use convoy_message::address::{ReversePath, check_domain, domain_key};
+use ipnet::IpNet;
+
+use self::macros::Spec;
+use self::record::{Mechanism, Policy, Prefixes};
+use crate::auth_results::{Judgement, Verdict};
+
+/// Terms that ask the DNS (RFC 7208 4.6.4).
+const TERMS_MAX: u32 = 10;
+/// Hosts of one `mx`, and names of one `ptr` (RFC 7208 4.6.4).
+const HOSTS_MAX: usize = 10;
+/// Questions without an answer that a policy may ask, where nobody says otherwise (RFC 7208 4.6.4).
+pub const VOIDS_MAX: u32 = 2;
+
+/// Who sends, as far as policies may ask.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Facts {
+    /// The client.
+    pub client: IpAddr,
+    /// The name that it gave itself.
+    pub helo: String,
+    /// Before the `@` of the sender.
+    pub local: String,
+    /// Behind it: the domain whose policy counts.
+    pub domain: String,
+}
+
+impl Facts {
+    /// A message without sender is sent by the postmaster of the client (RFC 7208 2.4).
+    #[must_use]
+    pub fn new(client: IpAddr, helo: &str, sender: &ReversePath) -> Self {
+        let (local, domain) = match sender.address() {
+            Some(address) => (address.local().to_owned(), address.domain_key()),
+            None => ("postmaster".to_owned(), domain_key(helo)),
+        };
+        Self { client: client.to_canonical(), helo: helo.to_owned(), local, domain }
+    }
+}
+
+/// What is asked of the DNS.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Question {
+    /// TXT records.
+    Texts(String),
+    /// Addresses of a host: those of IPv6 only, or those of IPv4 only.
+    Addresses { host: String, of_ipv6: bool },
+    /// Hosts of MX records.
+    Exchangers(String),
+    /// PTR records.
+    Names(IpAddr),
+}
+
+/// What the DNS says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// Texts, or names of hosts.
+    Texts(Vec<String>),
+    /// Addresses.
+    Addresses(Vec<IpAddr>),
+    /// No such name, or no such records.
+    Nothing,
+    /// It is not known, for this reason.
+    Failed(String),
+}
+
+/// What comes next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Ask this, then call [`Check::answer`].
+    Ask(Question),
+    /// That is all.
+    Done(Judgement),
+}
+
+/// A check under way.
+#[derive(Debug)]
+pub struct Check {
+    facts: Facts,
+    /// Policies that are being read: each but the last one includes the next.
+    open: Vec<Open>,
+    waiting: Waiting,
+    terms_left: u32,
+    voids_left: u32,
+}
+
+impl Answer {
+    /// That there is none: for a reason that may pass, or because nothing is there.
+    #[must_use]
+    pub fn without(reason: Option<String>) -> Self {
+        reason.map_or(Self::Nothing, Self::Failed)
+    }
+}
+
+/// Whoever can ask the DNS.
+pub trait Ask: Send {
+    /// Asks what a policy wants to know.
+    fn ask(&mut self, question: Question) -> impl Future<Output = Answer> + Send;
+}
+
+/// Judges a client. More than `max_voids` questions without an answer end in an error.
+pub async fn judge(facts: Facts, max_voids: u32, dns: &mut impl Ask) -> Judgement {
+    let (mut check, mut step) = Check::begin(facts, max_voids);
+    loop {
+        match step {
+            Step::Ask(question) => step = check.answer(dns.ask(question).await),
+            Step::Done(judgement) => return judgement,
+        }
+    }
+}
+
+/// A policy, and how far it was read.
+#[derive(Debug)]
+struct Open {
+    domain: String,
+    policy: Policy,
+    next: usize,
+}
+
+/// What the next answer means.
+#[derive(Debug)]
+enum Waiting {
+    /// Nothing was asked.
+    No,
+    /// The policy of a domain.
+    Policy(String, Part),
+    /// Do these include the client?
+    Addresses(Prefixes),
+    /// Is there any address?
+    Existence,
+    Exchangers(Prefixes),
+    /// Addresses of one exchanger; the others come after it.
+    Exchanger(Prefixes, IntoIter<String>),
+    /// Names of the client; those below this domain count.
+    Names(String),
+    /// Does one of these names lead back to the client?
+    Name(IntoIter<String>),
+}
+
+/// Why a policy is wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Part {
+    First,
+    Included,
+    /// It takes the place of the one that names it.
+    Instead,
+}
+
+/// An error is the end of the whole check.
+type Turn = Result<Step, Judgement>;
+
+impl Check {
+    /// Asks for the policy. More than `max_voids` questions without an answer end in an error.
+    #[must_use]
+    pub fn begin(facts: Facts, max_voids: u32) -> (Self, Step) {
+        let domain = facts.domain.clone();
+        let has_policy = domain.contains('.') && check_domain(&domain).is_ok();
+        let mut check = Self {
+            facts,
+            open: Vec::new(),
+            waiting: Waiting::No,
+            terms_left: TERMS_MAX,
+            voids_left: max_voids,
+        };
+        // Address literals and bare names have none (RFC 7208 4.3).
+        let step = if has_policy && !domain.starts_with('[') {
+            check.ask_policy(domain, Part::First)
+        } else {
+            Step::Done(Verdict::None.into())
+        };
+        (check, step)
+    }
+
+    /// Takes the answer to the last question.
+    pub fn answer(&mut self, answer: Answer) -> Step {
+        self.hear(answer).unwrap_or_else(Step::Done)
+    }
+
+    fn hear(&mut self, answer: Answer) -> Turn {
+        let matches = match std::mem::replace(&mut self.waiting, Waiting::No) {
+            Waiting::Policy(domain, part) => return self.enter(domain, part, answer),
+            Waiting::Addresses(prefixes) => {
+                let found = self.addresses(answer)?;
+                self.is_among(&found, prefixes)
+            }
+            Waiting::Existence => !self.addresses(answer)?.is_empty(),
+            Waiting::Exchangers(prefixes) => {
+                let hosts = self.texts(answer)?;
+                if hosts.len() > HOSTS_MAX {
+                    return Err(unusable("a domain has more than 10 mail exchangers"));
+                }
+                return self.next_exchanger(prefixes, hosts.into_iter());
+            }
+            Waiting::Exchanger(prefixes, rest) => {
+                let found = self.addresses(answer)?;
+                if !self.is_among(&found, prefixes) {
+                    return self.next_exchanger(prefixes, rest);
+                }
+                true
+            }
+            Waiting::Names(domain) => {
+                // A failure is no match here (RFC 7208 5.5).
+                let names = match answer {
+                    Answer::Failed(_) => Vec::new(),
+                    known => self.texts(known)?,
+                };
+                let is_below = |name: &String| {
+                    let above = name.strip_suffix(domain.as_str());
+                    above.is_some_and(|above| above.is_empty() || above.ends_with('.'))
+                };
+                let names: Vec<String> = names.into_iter().take(HOSTS_MAX).collect();
+                let fitting: Vec<String> = names.into_iter().filter(is_below).collect();
+                return self.next_name(fitting.into_iter());
+            }
+            Waiting::Name(rest) => {
+                let found = match answer {
+                    Answer::Failed(_) => Vec::new(),
+                    known => self.addresses(known)?,
+                };
+                if !found.contains(&self.facts.client) {
+                    return self.next_name(rest);
+                }
+                true
+            }
+            Waiting::No => false,
+        };
+        self.decide(matches)
+    }
+
+    fn next_exchanger(&mut self, prefixes: Prefixes, mut rest: IntoIter<String>) -> Turn {
+        match rest.next() {
+            Some(host) => {
+                self.waiting = Waiting::Exchanger(prefixes, rest);
+                Ok(Step::Ask(self.addresses_of(host)))
+            }
+            None => self.decide(false),
+        }
+    }
+
+    fn next_name(&mut self, mut rest: IntoIter<String>) -> Turn {
+        match rest.next() {
+            Some(name) => {
+                self.waiting = Waiting::Name(rest);
+                Ok(Step::Ask(self.addresses_of(name)))
+            }
+            None => self.decide(false),
+        }
+    }
+
+    /// Only those of the client's family can be the client (RFC 7208 5).
+    const fn addresses_of(&self, host: String) -> Question {
+        Question::Addresses { host, of_ipv6: self.facts.client.is_ipv6() }
+    }
+
+    fn addresses(&mut self, answer: Answer) -> Result<Vec<IpAddr>, Judgement> {
+        match answer {
+            Answer::Addresses(found) if !found.is_empty() => Ok(found),
+            Answer::Failed(why) => Err(Judgement::new(Verdict::TempError, why)),
+            Answer::Addresses(_) | Answer::Texts(_) | Answer::Nothing => self.void(),
+        }
+    }
+
+    fn texts(&mut self, answer: Answer) -> Result<Vec<String>, Judgement> {
+        match answer {
+            Answer::Texts(found) if !found.is_empty() => Ok(found),
+            Answer::Failed(why) => Err(Judgement::new(Verdict::TempError, why)),
+            Answer::Addresses(_) | Answer::Texts(_) | Answer::Nothing => self.void(),
+        }
+    }
+
+    /// Counts a question that was asked for nothing.
+    fn void<T>(&mut self) -> Result<Vec<T>, Judgement> {
+        let left = self.voids_left.checked_sub(1);
+        self.voids_left = left.ok_or_else(|| unusable("it names too much that does not exist"))?;
+        Ok(Vec::new())
+    }
+
+    fn is_among(&self, found: &[IpAddr], prefixes: Prefixes) -> bool {
+        let client = self.facts.client;
+        let length = if client.is_ipv4() { prefixes.v4 } else { prefixes.v6 };
+        let mut same = found.iter().filter(|address| address.is_ipv4() == client.is_ipv4());
+        same.any(|address| IpNet::new(*address, length).is_ok_and(|net| net.contains(&client)))
+    }
+
+    /// Begins with a policy that was found.
+    fn enter(&mut self, domain: String, part: Part, answer: Answer) -> Turn {
+        let texts = match answer {
+            Answer::Texts(texts) => texts,
+            Answer::Failed(why) => return Err(Judgement::new(Verdict::TempError, why)),
+            Answer::Addresses(_) | Answer::Nothing => Vec::new(),
+        };
+        let policy = match (Policy::among(&texts), part) {
+            (Ok(Some(policy)), _) => policy,
+            (Ok(None), Part::First) => return Err(Verdict::None.into()),
+            (Ok(None), Part::Included | Part::Instead) => {
+                return Err(unusable(format!("{domain} has no policy")));
+            }
+            (Err(fault), _) => return Err(unusable(format!("{domain}: {fault}"))),
+        };
+        if part == Part::Instead {
+            self.open.pop();
+        }
+        self.open.push(Open { domain, policy, next: 0 });
+        self.go_on()
+    }
+
+    /// Goes through the terms of the open policy up to one that matches, or that asks something.
+    fn go_on(&mut self) -> Turn {
+        while let Some(open) = self.open.last_mut() {
+            let Some(directive) = open.policy.directives.get(open.next) else {
+                return self.end();
+            };
+            open.next += 1;
+            match &directive.mechanism {
+                Mechanism::All => return self.decide(true),
+                Mechanism::Network(network) if network.contains(&self.facts.client) => {
+                    return self.decide(true);
+                }
+                Mechanism::Network(_) => {}
+                asking => {
+                    let asking = asking.clone();
+                    return self.ask(&asking);
+                }
+            }
+        }
+        Ok(Step::Done(Verdict::Neutral.into()))
+    }
+
+    fn ask(&mut self, mechanism: &Mechanism) -> Turn {
+        self.count_term()?;
+        let name = |spec: Option<&Spec>| match spec {
+            Some(spec) => spec.expand(&self.facts, self.domain()),
+            None => self.domain().to_owned(),
+        };
+        let (waiting, question) = match mechanism {
+            Mechanism::All | Mechanism::Network(_) => return self.go_on(),
+            Mechanism::Include(spec) => {
+                let domain = name(Some(spec));
+                return Ok(self.ask_policy(domain, Part::Included));
+            }
+            Mechanism::Addresses(spec, prefixes) => {
+                (Waiting::Addresses(*prefixes), self.addresses_of(name(spec.as_ref())))
+            }
+            Mechanism::Exchangers(spec, prefixes) => {
+                (Waiting::Exchangers(*prefixes), Question::Exchangers(name(spec.as_ref())))
+            }
+            Mechanism::Exists(spec) => {
+                // Whatever the client has (RFC 7208 5.7).
+                (Waiting::Existence, Question::Addresses { host: name(Some(spec)), of_ipv6: false })
+            }
+            Mechanism::Names(spec) => {
+                let domain = name(spec.as_ref()).to_ascii_lowercase();
+                (Waiting::Names(domain), Question::Names(self.facts.client))
+            }
+        };
+        self.waiting = waiting;
+        Ok(Step::Ask(question))
+    }
+
+    fn ask_policy(&mut self, domain: String, part: Part) -> Step {
+        self.waiting = Waiting::Policy(domain.clone(), part);
+        Step::Ask(Question::Texts(domain))
+    }
+
+    fn count_term(&mut self) -> Result<(), Judgement> {
+        let left = self.terms_left.checked_sub(1);
+        self.terms_left = left.ok_or_else(|| unusable("it asks the DNS more than 10 times"))?;
+        Ok(())
+    }
+
+    /// The domain whose policy is open.
+    fn domain(&self) -> &str {
+        self.open.last().map_or(&self.facts.domain, |open| &open.domain)
+    }
+
+    /// Nothing in the open policy matches.
+    fn end(&mut self) -> Turn {
+        let redirect = self.open.last().and_then(|open| open.policy.redirect.as_ref());
+        let Some(domain) = redirect.map(|spec| spec.expand(&self.facts, self.domain())) else {
+            return self.leave(Verdict::Neutral);
+        };
+        self.count_term()?;
+        Ok(self.ask_policy(domain, Part::Instead))
+    }
+
+    /// Does the term that was looked at match?
+    fn decide(&mut self, matches: bool) -> Turn {
+        let term = self.open.last().and_then(|open| {
+            let directive = open.policy.directives.get(open.next.checked_sub(1)?)?;
+            Some(directive.qualifier.verdict())
+        });
+        match term {
+            Some(verdict) if matches => self.leave(verdict),
+            Some(_) | None => self.go_on(),
+        }
+    }
+
+    /// Ends the open policy. What includes it matches when it passes, and only then (RFC 7208 5.2).
+    fn leave(&mut self, verdict: Verdict) -> Turn {
+        self.open.pop();
+        if self.open.is_empty() {
+            return Ok(Step::Done(verdict.into()));
+        }
+        self.decide(verdict == Verdict::Pass)
+    }
+}
+
+fn unusable(why: impl Into<String>) -> Judgement {
+    Judgement::new(Verdict::PermError, why)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,218 @@
+//! Policies as domains publish them (RFC 7208 4.5, 4.6.1, 5, 6, 12).
+
+use std::net::{Ipv4Addr, Ipv6Addr};
+
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+
+use super::Spec;
+use crate::auth_results::Verdict;
+
+const VERSION: &str = "v=spf1";
+/// Characters of a term that a message shows.
+const SHOWN_CHARS: usize = 60;
+
+/// Why a policy cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Fault {
+    /// Nobody knows which one counts.
+    #[error("there is more than one policy")]
+    Several,
+    /// A term is no term.
+    #[error("there is no sense in \"{0}\"")]
+    Term(String),
+}
+
+/// A published policy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Policy {
+    /// Looked at in this order; the first match counts.
+    pub(super) directives: Vec<Directive>,
+    /// Whose policy counts when nothing matches.
+    pub(super) redirect: Option<Spec>,
+    is_explained: bool,
+}
+
+/// A term of a policy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Directive {
+    pub(super) qualifier: Qualifier,
+    pub(super) mechanism: Mechanism,
+}
+
+/// What a match means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Qualifier {
+    /// `+`, or nothing.
+    Pass,
+    /// `-`
+    Fail,
+    /// `~`
+    SoftFail,
+    /// `?`
+    Neutral,
+}
+
+impl Qualifier {
+    pub(super) const fn verdict(self) -> Verdict {
+        match self {
+            Self::Pass => Verdict::Pass,
+            Self::Fail => Verdict::Fail,
+            Self::SoftFail => Verdict::SoftFail,
+            Self::Neutral => Verdict::Neutral,
+        }
+    }
+}
+
+/// Who matches. Where no domain is named, it is that of the policy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Mechanism {
+    /// `all`
+    All,
+    /// `ip4`, `ip6`
+    Network(IpNet),
+    /// `a`
+    Addresses(Option<Spec>, Prefixes),
+    /// `mx`
+    Exchangers(Option<Spec>, Prefixes),
+    /// `ptr`
+    Names(Option<Spec>),
+    /// `exists`
+    Exists(Spec),
+    /// `include`
+    Include(Spec),
+}
+
+/// How many leading bits of an address count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Prefixes {
+    pub(super) v4: u8,
+    pub(super) v6: u8,
+}
+
+impl Policy {
+    /// Finds the policy among the texts of a domain; most texts are something else.
+    ///
+    /// # Errors
+    ///
+    /// When there is one that cannot be used.
+    pub(super) fn among(texts: &[String]) -> Result<Option<Self>, Fault> {
+        let mut policies = texts.iter().filter_map(|text| terms(text));
+        match (policies.next(), policies.next()) {
+            (None, _) => Ok(None),
+            (Some(terms), None) => Self::read(terms).map(Some),
+            (Some(_), Some(_)) => Err(Fault::Several),
+        }
+    }
+
+    fn read(terms: &str) -> Result<Self, Fault> {
+        let mut policy = Self::default();
+        for term in terms.split(' ').filter(|term| !term.is_empty()) {
+            let shown = || Fault::Term(term.chars().take(SHOWN_CHARS).collect());
+            policy.take(term).ok_or_else(shown)?;
+        }
+        Ok(policy)
+    }
+
+    fn take(&mut self, term: &str) -> Option<()> {
+        let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+        let name_end = term.find(|c| !is_name(c)).unwrap_or(term.len());
+        match term[name_end..].strip_prefix('=') {
+            Some(value) => self.modify(&term[..name_end], value),
+            None => {
+                self.directives.push(Directive::read(term)?);
+                Some(())
+            }
+        }
+    }
+
+    fn modify(&mut self, name: &str, value: &str) -> Option<()> {
+        if !name.starts_with(|c: char| c.is_ascii_alphabetic()) {
+            return None;
+        }
+        if name.eq_ignore_ascii_case("redirect") {
+            let is_first = self.redirect.is_none();
+            self.redirect = Some(Spec::domain(value)?);
+            is_first.then_some(())
+        } else if name.eq_ignore_ascii_case("exp") {
+            Spec::domain(value)?;
+            let is_first = !std::mem::replace(&mut self.is_explained, true);
+            is_first.then_some(())
+        } else {
+            // What is not known may come with later versions.
+            Spec::text(value).map(drop)
+        }
+    }
+}
+
+/// What follows the version, in a text that is a policy.
+fn terms(text: &str) -> Option<&str> {
+    let (version, terms) = text.split_at_checked(VERSION.len())?;
+    let is_policy = version.eq_ignore_ascii_case(VERSION);
+    (is_policy && (terms.is_empty() || terms.starts_with(' '))).then_some(terms)
+}
+
+impl Directive {
+    fn read(term: &str) -> Option<Self> {
+        let (qualifier, term) = match term.as_bytes().first()? {
+            b'+' => (Qualifier::Pass, &term[1..]),
+            b'-' => (Qualifier::Fail, &term[1..]),
+            b'~' => (Qualifier::SoftFail, &term[1..]),
+            b'?' => (Qualifier::Neutral, &term[1..]),
+            _ => (Qualifier::Pass, term),
+        };
+        let (name, argument) = term.split_at(term.find([':', '/']).unwrap_or(term.len()));
+        let value = argument.strip_prefix(':');
+        let mechanism = match name.to_ascii_lowercase().as_str() {
+            "all" if argument.is_empty() => Mechanism::All,
+            "ip4" => Mechanism::Network(IpNet::V4(network_v4(value?)?)),
+            "ip6" => Mechanism::Network(IpNet::V6(network_v6(value?)?)),
+            "a" => {
+                let (spec, prefixes) = with_prefixes(argument)?;
+                Mechanism::Addresses(spec, prefixes)
+            }
+            "mx" => {
+                let (spec, prefixes) = with_prefixes(argument)?;
+                Mechanism::Exchangers(spec, prefixes)
+            }
+            "ptr" if argument.is_empty() => Mechanism::Names(None),
+            "ptr" => Mechanism::Names(Some(Spec::domain(value?)?)),
+            "exists" => Mechanism::Exists(Spec::domain(value?)?),
+            "include" => Mechanism::Include(Spec::domain(value?)?),
+            _ => return None,
+        };
+        Some(Self { qualifier, mechanism })
+    }
+}
+
+/// `[:DOMAIN][/N][//N]`.
+fn with_prefixes(argument: &str) -> Option<(Option<Spec>, Prefixes)> {
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
+    let (rest, v6) = match argument.rsplit_once("//") {
+        Some((rest, bits)) if is_number(bits) => (rest, length(bits, 128)?),
+        Some(_) | None => (argument, 128),
+    };
+    let (rest, v4) = match rest.rsplit_once('/') {
+        Some((rest, bits)) if is_number(bits) => (rest, length(bits, 32)?),
+        Some(_) | None => (rest, 32),
+    };
+    let spec = match rest {
+        "" => None,
+        rest => Some(Spec::domain(rest.strip_prefix(':')?)?),
+    };
+    Some((spec, Prefixes { v4, v6 }))
+}
+
+fn length(bits: &str, max: u8) -> Option<u8> {
+    let is_padded = bits.len() > 1 && bits.starts_with('0');
+    bits.parse().ok().filter(|n| *n <= max && !is_padded)
+}
+
+fn network_v4(value: &str) -> Option<Ipv4Net> {
+    let (address, bits) = value.split_once('/').unwrap_or((value, "32"));
+    Ipv4Net::new(address.parse::<Ipv4Addr>().ok()?, length(bits, 32)?).ok()
+}
+
+fn network_v6(value: &str) -> Option<Ipv6Net> {
+    let (address, bits) = value.split_once('/').unwrap_or((value, "128"));
+    Ipv6Net::new(address.parse::<Ipv6Addr>().ok()?, length(bits, 128)?).ok()
+}

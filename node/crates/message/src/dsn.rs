@@ -1,0 +1,596 @@
+//! Delivery status notifications (RFC 3464 in the MIME frame of RFC 6522).
+
+mod template;
+
+use std::fmt::Write as _;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::MessageId;
+use mail_builder::headers::{Header, address, text};
+use mail_parser::MessageParser;
+
+use self::template::{Fact, fill, period};
+pub use self::template::{TEMPLATE_NAMES, Wording};
+use crate::headers::Headers;
+use crate::{Class, Envelope, Outcome, RequireTls, Ret, received};
+
+/// How much of the original a notice returns at most, whatever the sender asked for.
+const RETURNED_BYTES_MAX: usize = 64 * 1024;
+
+/// Characters of a line of an operator's text; what is longer becomes several.
+const LINE_CHARS_MAX: usize = 240;
+/// Characters of a subject, and of a name in `From`, in the operator's words.
+const HEADER_CHARS_MAX: usize = 300;
+/// Recipients, and what was said of them, in one of the operator's texts.
+const VALUES_MAX: usize = 100;
+/// Characters of the message's subject, encoded as it is, that go into them.
+const RETURNED_SUBJECT_CHARS_MAX: usize = 1000;
+
+/// What a notice is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Delivery failed for good.
+    Failure,
+    /// Delivery is late.
+    Delay,
+    /// Delivery succeeded, and the sender wished to know.
+    Success,
+}
+
+/// What a notice says about one recipient.
+#[derive(Clone, Debug)]
+pub struct Reported<'a> {
+    /// Number of the recipient in the envelope.
+    pub recipient: usize,
+    /// What happened.
+    pub outcome: &'a Outcome,
+    /// For a success: it was delivered here (`delivered`) and not handed on (`relayed`).
+    pub final_delivery: bool,
+}
+
+/// Everything that a notice is made of.
+#[derive(Clone, Debug)]
+pub struct Notice<'a> {
+    /// What it is about.
+    pub kind: Kind,
+    /// Id of the notice itself.
+    pub id: MessageId,
+    /// The message it is about.
+    pub envelope: &'a Envelope,
+    /// Its recipients of this kind; at least one.
+    pub reported: Vec<Reported<'a>>,
+    /// The message's bytes; empty if they cannot be read, and then nothing is returned.
+    pub original: &'a [u8],
+    /// Name of this host.
+    pub host_name: &'a str,
+    /// `From:` of the notice; none means `MAILER-DAEMON` at the host.
+    pub from: Option<&'a str>,
+    /// What to return when the sender did not say (`RET`).
+    pub default_return: Ret,
+    /// When the notice is made.
+    pub at: Timestamp,
+    /// For a delay: when the message will be given up.
+    pub give_up_at: Option<Timestamp>,
+    /// For a failure: the operator's words.
+    pub wording: Wording<'a>,
+    /// One text for people, with nothing for programs (`dsn-format plain-text`).
+    pub is_plain: bool,
+}
+
+/// The notice as a message: CRLF line ends, headers included.
+#[must_use]
+pub fn compose(notice: &Notice<'_>) -> Vec<u8> {
+    let mut text = String::new();
+    push_header(&mut text, notice);
+    if notice.is_plain {
+        text.push_str(PLAIN);
+        push_explanation(&mut text, notice);
+        push_header_section(&mut text, notice.original);
+        return text.into_bytes();
+    }
+    let boundary = format!("=_{}", notice.id);
+    push_frame(&mut text, &boundary);
+    text.push_str(PLAIN);
+    push_explanation(&mut text, notice);
+    push_status(&mut text, notice, &boundary);
+    let mut message = text.into_bytes();
+    push_original(&mut message, notice, &boundary);
+    message.extend_from_slice(format!("\r\n--{boundary}--\r\n").as_bytes());
+    message
+}
+
+/// The rest of the header of a text for people.
+const PLAIN: &str =
+    "Content-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit\r\n\r\n";
+
+/// Appends formatted text; writing to a `String` cannot fail.
+macro_rules! put {
+    ($text:expr, $($arg:tt)*) => {
+        write!($text, $($arg)*).expect("writing to a string does not fail")
+    };
+}
+
+fn push_header(text: &mut String, notice: &Notice<'_>) {
+    let host = notice.host_name;
+    let subject = match notice.kind {
+        Kind::Failure => "Delivery failure",
+        Kind::Delay => "Delivery delayed",
+        Kind::Success => "Delivery report",
+    };
+    let default_from = format!("Mail Delivery System <MAILER-DAEMON@{host}>");
+    let from = worded(notice, notice.wording.from).map(|from| mailbox(clean(&from)));
+    let from = from.as_deref().or(notice.from).unwrap_or(&default_from);
+    put!(text, "From: {from}\r\n");
+    put!(text, "To: {}\r\n", notice.envelope.sender.standard());
+    let subject = worded(notice, notice.wording.subject)
+        .map_or_else(|| subject.to_owned(), |subject| heading(&clean(&subject)));
+    put!(text, "Subject: {subject}\r\nDate: {}\r\n", received::date(notice.at));
+    put!(text, "Message-ID: <{}@{host}>\r\n", notice.id);
+    if let Some(id) = Headers::parse(notice.original).get("message-id") {
+        put!(text, "In-Reply-To: {id}\r\n");
+    }
+    put!(text, "Auto-Submitted: auto-replied\r\nMIME-Version: 1.0\r\n");
+}
+
+/// The rest of the header, and the beginning of the first part.
+fn push_frame(text: &mut String, boundary: &str) {
+    put!(text, "Content-Type: multipart/report; report-type=delivery-status;\r\n");
+    put!(text, "\tboundary=\"{boundary}\"\r\n\r\n");
+    put!(text, "This is a delivery status notification in MIME format.\r\n");
+    put!(text, "\r\n--{boundary}\r\n");
+}
+
+/// A part of a notice of failure in the operator's words, if there are any.
+fn worded(notice: &Notice<'_>, template: Option<&str>) -> Option<String> {
+    let template = template.filter(|_| notice.kind == Kind::Failure)?;
+    Some(fill(template, &facts(notice)))
+}
+
+/// What each of [`TEMPLATE_NAMES`] stands for.
+fn facts(notice: &Notice<'_>) -> [Fact; 9] {
+    let recipients = notice.reported.iter().map(|one| {
+        let recipient = &notice.envelope.recipients[one.recipient];
+        recipient.address.to_string()
+    });
+    let responses = notice.reported.iter().map(|one| match one.outcome.reply.as_str() {
+        "" => one.outcome.reason.clone(),
+        reply => reply.to_owned(),
+    });
+    let subject = Headers::parse(notice.original).get("subject").unwrap_or_default();
+    // Senders may write a long one.
+    let subject: String = subject.chars().take(RETURNED_SUBJECT_CHARS_MAX).collect();
+    [
+        ("hostname", notice.host_name.to_owned()),
+        ("originator", notice.envelope.sender.to_string()),
+        ("recipient", listed(recipients.collect())),
+        ("subject", clean(&readable(&subject))),
+        ("retryAfter", period(notice.wording.retry_after)),
+        ("bounceAfter", period(notice.wording.bounce_after)),
+        ("date", received::date(notice.at)),
+        ("timeQueued", received::date(notice.envelope.received_at)),
+        ("response", listed(responses.collect())),
+    ]
+}
+
+fn listed(mut values: Vec<String>) -> String {
+    values.dedup();
+    if values.len() > VALUES_MAX {
+        values.truncate(VALUES_MAX);
+        values.push("...".to_owned());
+    }
+    clean(&values.join(", "))
+}
+
+/// A subject without the encoded words (RFC 2047) that it came in.
+fn readable(subject: &str) -> String {
+    let field = format!("Subject: {subject}\r\n\r\n");
+    let read = MessageParser::new().parse_headers(&field);
+    read.and_then(|message| message.subject().map(str::to_owned)).unwrap_or_default()
+}
+
+/// A value as its field has it, with encoded words where they are needed. So many characters of the line
+/// are taken.
+fn written(value: &impl Header, column: usize) -> String {
+    let mut text = Vec::new();
+    value.write_header(&mut text, column);
+    String::from_utf8_lossy(&text).trim_end().to_owned()
+}
+
+/// A subject as a header takes it: short, and folded or in encoded words.
+fn heading(value: &str) -> String {
+    let value: String = value.chars().take(HEADER_CHARS_MAX).collect();
+    if value.is_ascii() {
+        return fold(&value);
+    }
+    written(&text::Text::new(value), "Subject: ".len())
+}
+
+/// A `From` whose name is one, whatever a template has put into it.
+fn mailbox(value: String) -> String {
+    let Some((name, address)) = value.rsplit_once('<') else { return value };
+    let name = name.trim();
+    let bare = name.strip_prefix('"').and_then(|name| name.strip_suffix('"')).unwrap_or(name);
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || " .'_-".contains(c);
+    if bare.len() <= HEADER_CHARS_MAX && bare.chars().all(is_plain) {
+        return value;
+    }
+    let bare: String = bare.chars().take(HEADER_CHARS_MAX).collect();
+    let address = address.trim_end().trim_end_matches('>');
+    written(&address::Address::new_address(Some(bare), address), "From: ".len())
+}
+
+/// What the sender wrote at the top, for want of a part of its own.
+fn push_header_section(text: &mut String, original: &[u8]) {
+    if original.is_empty() {
+        return;
+    }
+    let section = Headers::parse(original).section();
+    let section = whole_lines(&section[..section.len().min(RETURNED_BYTES_MAX)]);
+    put!(text, "\r\nThe header of your message:\r\n\r\n{}", String::from_utf8_lossy(section));
+}
+
+fn push_explanation(text: &mut String, notice: &Notice<'_>) {
+    if let Some(words) = worded(notice, notice.wording.body) {
+        for line in words.lines().flat_map(pieces) {
+            // A CR alone, as in files of old, is refused by servers.
+            put!(text, "{}\r\n", clean(line));
+        }
+        return;
+    }
+    put!(text, "This is the mail system at {}.\r\n\r\n", notice.host_name);
+    text.push_str(match notice.kind {
+        Kind::Failure => "Your message could not be delivered to:\r\n\r\n",
+        Kind::Delay => "Your message has not been delivered yet to:\r\n\r\n",
+        Kind::Success => "Your message was delivered to:\r\n\r\n",
+    });
+    for reported in &notice.reported {
+        let recipient = &notice.envelope.recipients[reported.recipient];
+        put!(text, "    {}\r\n", recipient.address);
+        for line in explanation(reported.outcome) {
+            put!(text, "        {line}\r\n");
+        }
+    }
+    if let (Kind::Delay, Some(until)) = (notice.kind, notice.give_up_at) {
+        put!(text, "\r\nDelivery will be tried again until {}.\r\n", received::date(until));
+        text.push_str("You need not send the message again.\r\n");
+    }
+}
+
+/// A line cut into several that are not too long. One that is empty stays one.
+fn pieces(mut line: &str) -> Vec<&str> {
+    let mut pieces = Vec::new();
+    while let Some((end, _)) = line.char_indices().nth(LINE_CHARS_MAX) {
+        let (piece, rest) = line.split_at(end);
+        pieces.push(piece);
+        line = rest;
+    }
+    pieces.push(line);
+    pieces
+}
+
+/// Status with host, then the reply or the reason, cut into lines that RFC 5322 allows.
+fn explanation(outcome: &Outcome) -> Vec<String> {
+    let mut lines = vec![crate::status::labelled(outcome.status)];
+    if !outcome.mta.is_empty() {
+        lines[0].push_str(&format!(" from {}", outcome.mta));
+    }
+    let said = if outcome.reply.is_empty() { &outcome.reason } else { &outcome.reply };
+    let mut rest = clean(said);
+    while !rest.is_empty() {
+        let cut = rest.char_indices().nth(300).map_or(rest.len(), |(n, _)| n);
+        lines.push(rest[..cut].to_owned());
+        rest.drain(..cut);
+    }
+    lines
+}
+
+fn push_status(text: &mut String, notice: &Notice<'_>, boundary: &str) {
+    let envelope = notice.envelope;
+    let kind = if envelope.smtputf8 { "global-delivery-status" } else { "delivery-status" };
+    put!(text, "\r\n--{boundary}\r\nContent-Type: message/{kind}\r\n\r\n");
+    if let Some(envid) = &envelope.envid {
+        put!(text, "Original-Envelope-Id: {}\r\n", clean(envid));
+    }
+    put!(text, "Reporting-MTA: dns; {}\r\n", notice.host_name);
+    put!(text, "Arrival-Date: {}\r\n", received::date(envelope.received_at));
+    for reported in &notice.reported {
+        push_recipient(text, notice, reported);
+    }
+}
+
+fn push_recipient(text: &mut String, notice: &Notice<'_>, reported: &Reported<'_>) {
+    let recipient = &notice.envelope.recipients[reported.recipient];
+    let outcome = reported.outcome;
+    text.push_str("\r\n");
+    if let Some(original) = &recipient.orcpt {
+        let (kind, address) = original.split_once(';').unwrap_or(("rfc822", original));
+        put!(text, "Original-Recipient: {}; {}\r\n", clean(kind), clean(address));
+    }
+    let utf8 = !recipient.address.to_string().is_ascii();
+    let kind = if utf8 { "utf-8" } else { "rfc822" };
+    put!(text, "Final-Recipient: {kind}; {}\r\n", recipient.address);
+    put!(text, "Action: {}\r\nStatus: {}\r\n", action(reported), outcome.status);
+    if let Some((name, _)) = outcome.mta.split_once(' ') {
+        put!(text, "Remote-MTA: dns; {}\r\n", clean(name));
+    }
+    let diagnostic = outcome.diagnostic();
+    if let Some((kind, said)) = diagnostic.split_once(';') {
+        // Notices go to strangers, who shall know whose words these are.
+        let kind = if outcome.reply.is_empty() { "X-Convoy" } else { kind };
+        put!(text, "Diagnostic-Code: {kind}; {}\r\n", fold(&clean(said)));
+    }
+    put!(text, "Last-Attempt-Date: {}\r\n", received::date(notice.at));
+    if let Some(until) = notice.give_up_at {
+        put!(text, "Will-Retry-Until: {}\r\n", received::date(until));
+    }
+}
+
+const fn action(reported: &Reported<'_>) -> &'static str {
+    match (reported.outcome.class, reported.final_delivery) {
+        (Class::Bounced, _) => "failed",
+        (Class::Deferred, _) => "delayed",
+        (Class::Delivered, true) => "delivered",
+        (Class::Delivered, false) => "relayed",
+    }
+}
+
+/// The last part: the whole message when the sender asked for it and it is small, else its header
+/// section. Only a failure returns the whole message (RFC 3461 4.3), and none of what needs TLS
+/// (RFC 8689 5).
+fn push_original(message: &mut Vec<u8>, notice: &Notice<'_>, boundary: &str) {
+    if notice.original.is_empty() {
+        return;
+    }
+    let wish = notice.envelope.ret.unwrap_or(notice.default_return);
+    let whole = wish == Ret::Full
+        && notice.envelope.require_tls != RequireTls::Required
+        && notice.kind == Kind::Failure
+        && notice.original.len() <= RETURNED_BYTES_MAX;
+    let global = notice.envelope.smtputf8;
+    let (kind, bytes) = if whole {
+        (if global { "message/global" } else { "message/rfc822" }, notice.original)
+    } else {
+        let section = Headers::parse(notice.original).section();
+        let end = section.len().min(RETURNED_BYTES_MAX);
+        let kind = if global { "message/global-headers" } else { "text/rfc822-headers" };
+        (kind, whole_lines(&section[..end]))
+    };
+    message.extend_from_slice(format!("\r\n--{boundary}\r\nContent-Type: {kind}\r\n").as_bytes());
+    if !bytes.is_ascii() {
+        message.extend_from_slice(b"Content-Transfer-Encoding: 8bit\r\n");
+    }
+    message.extend_from_slice(b"\r\n");
+    message.extend_from_slice(bytes);
+}
+
+/// The part of a cut text up to its last complete line.
+fn whole_lines(bytes: &[u8]) -> &[u8] {
+    &bytes[..memchr::memrchr(b'\n', bytes).map_or(0, |n| n + 1)]
+}
+
+/// What a remote said, without anything that could end a header line.
+fn clean(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+/// Breaks a long value at blanks into folded lines.
+fn fold(value: &str) -> String {
+    let mut folded = String::with_capacity(value.len() + 16);
+    let mut column = 20;
+    for word in value.split_inclusive(' ') {
+        if column + word.len() > 76 && column > 20 {
+            folded.push_str("\r\n ");
+            column = 1;
+        }
+        folded.push_str(word);
+        column += word.len();
+    }
+    folded
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_base::id::QueueName;
+
+    use super::*;
+    use crate::address::{Address, ReversePath};
+    use crate::report::{self, Action, Reading};
+    use crate::{Notify, Recipient, Status};
+
+    fn address(text: &str) -> Address {
+        Address::parse(text).unwrap()
+    }
+
+    fn envelope() -> Envelope {
+        let recipient = Recipient {
+            address: address("user@example.org"),
+            notify: Notify::Unspecified,
+            orcpt: Some("rfc822;original@example.org".to_owned()),
+            queue: "example.org/v1".parse::<QueueName>().unwrap(),
+        };
+        let sender = ReversePath::Address(address("sender@example.com"));
+        Envelope {
+            size_bytes: 10,
+            envid: Some("env-1".to_owned()),
+            ..Envelope::new(MessageId(7), Timestamp(0), sender, vec![recipient])
+        }
+    }
+
+    fn outcome() -> Outcome {
+        Outcome {
+            class: Class::Bounced,
+            status: Status(5, 1, 1),
+            reply: "550 5.1.1 no such\r\nInjected: user".to_owned(),
+            reason: String::new(),
+            mta: "mx.example.org (192.0.2.9)".to_owned(),
+        }
+    }
+
+    fn notice<'a>(envelope: &'a Envelope, outcome: &'a Outcome, original: &'a [u8]) -> Notice<'a> {
+        Notice {
+            kind: Kind::Failure,
+            id: MessageId(9),
+            envelope,
+            reported: vec![Reported { recipient: 0, outcome, final_delivery: false }],
+            original,
+            host_name: "mta.example.com",
+            from: None,
+            default_return: Ret::Headers,
+            at: Timestamp(1000),
+            give_up_at: None,
+            wording: Wording::default(),
+            is_plain: false,
+        }
+    }
+
+    const ORIGINAL: &[u8] = b"Message-ID: <1@example.com>\r\nSubject: hi\r\n\r\nsecret text\r\n";
+
+    #[test]
+    fn a_failure_names_recipient_status_and_reply() {
+        let (envelope, outcome) = (envelope(), outcome());
+        let text = String::from_utf8(compose(&notice(&envelope, &outcome, ORIGINAL))).unwrap();
+        for line in [
+            "To: sender@example.com\r\n",
+            "In-Reply-To: <1@example.com>\r\n",
+            "Content-Type: multipart/report; report-type=delivery-status;\r\n",
+            "Original-Envelope-Id: env-1\r\n",
+            "Original-Recipient: rfc822; original@example.org\r\n",
+            "Final-Recipient: rfc822; user@example.org\r\n",
+            "Action: failed\r\nStatus: 5.1.1\r\n",
+            "Remote-MTA: dns; mx.example.org\r\n",
+            "Diagnostic-Code: smtp; 550 5.1.1 no such  Injected: user\r\n",
+        ] {
+            assert!(text.contains(line), "no {line:?} in\n{text}");
+        }
+        assert!(!text.contains("\r\nInjected:"));
+        let reason = "message expired".to_owned();
+        let own = Outcome { reply: String::new(), reason, ..outcome };
+        let text = String::from_utf8(compose(&notice(&envelope, &own, ORIGINAL))).unwrap();
+        assert!(text.contains("Diagnostic-Code: X-Convoy; message expired\r\n"), "{text}");
+    }
+
+    #[test]
+    fn the_body_is_returned_only_when_asked_for() {
+        let outcome = outcome();
+        let mut envelope = envelope();
+        let short = compose(&notice(&envelope, &outcome, ORIGINAL));
+        assert!(!String::from_utf8_lossy(&short).contains("secret text"));
+        envelope.ret = Some(Ret::Full);
+        let full = compose(&notice(&envelope, &outcome, ORIGINAL));
+        assert!(String::from_utf8_lossy(&full).contains("message/rfc822\r\n\r\nMessage-ID"));
+        assert!(String::from_utf8_lossy(&full).contains("secret text"));
+        envelope.require_tls = RequireTls::Required;
+        let protected = compose(&notice(&envelope, &outcome, ORIGINAL));
+        assert!(!String::from_utf8_lossy(&protected).contains("secret text"));
+    }
+
+    #[test]
+    fn a_plain_notice_is_one_text() {
+        let (envelope, outcome) = (envelope(), outcome());
+        let notice = Notice { is_plain: true, ..notice(&envelope, &outcome, ORIGINAL) };
+        let text = String::from_utf8(compose(&notice)).unwrap();
+        for part in [
+            "Content-Type: text/plain;",
+            "550 5.1.1 no such",
+            "\r\n\r\nMessage-ID: <1@example.com>",
+        ] {
+            assert!(text.contains(part), "no {part:?} in\n{text}");
+        }
+        assert!(!text.contains("multipart") && !text.contains("--=_"), "{text}");
+        assert!(!text.contains("secret text"));
+    }
+
+    #[test]
+    fn operators_choose_their_words_for_failures() {
+        let (envelope, outcome) = (envelope(), outcome());
+        let wording = Wording {
+            from: Some("Mail at ${hostname} <post@example.com>"),
+            subject: Some("Nicht zugestellt für ${recipient}: ${subject}"),
+            body: Some("Sorry, ${originator}.\n\n${response}\n"),
+            ..Wording::default()
+        };
+        let mut notice = Notice { wording, ..notice(&envelope, &outcome, ORIGINAL) };
+        let text = String::from_utf8(compose(&notice)).unwrap();
+        let read = report::read(text.as_bytes());
+        assert!(matches!(read, Reading::Delivery(_)), "programs still read it");
+        for part in [
+            "From: Mail at mta.example.com <post@example.com>\r\n",
+            "Subject: =?utf-8?",
+            "\r\n\r\nSorry, sender@example.com.\r\n\r\n550 5.1.1 no such  Injected: user\r\n",
+        ] {
+            assert!(text.contains(part), "no {part:?} in\n{text}");
+        }
+        assert!(!text.contains("This is the mail system") && !text.contains("\r\nInjected:"));
+        notice.kind = Kind::Delay;
+        assert!(String::from_utf8_lossy(&compose(&notice)).contains("Subject: Delivery delayed"));
+    }
+
+    #[test]
+    fn every_name_that_a_template_may_have_stands_for_something() {
+        let (envelope, outcome) = (envelope(), outcome());
+        let known = facts(&notice(&envelope, &outcome, ORIGINAL));
+        assert_eq!(known.map(|(name, _)| name), TEMPLATE_NAMES);
+    }
+
+    #[test]
+    fn subjects_are_short_and_folded_or_encoded() {
+        assert_eq!(heading("short"), "short");
+        let long = heading(&"word ".repeat(100));
+        assert!(long.lines().all(|line| line.len() <= 78) && long.contains("\r\n "), "{long}");
+        assert_eq!(long.replace("\r\n ", "").len(), HEADER_CHARS_MAX);
+        for text in ["ü".repeat(60), "für alle".repeat(20)] {
+            let words = heading(&text);
+            assert!(words.is_ascii() && words.lines().all(|line| line.len() <= 78), "{words}");
+            assert_eq!(readable(&words), text);
+        }
+    }
+
+    #[test]
+    fn encoded_words_are_read_and_the_rest_stays() {
+        for (subject, expected) in [
+            ("", ""),
+            ("plain  =? text", "plain  =? text"),
+            ("Re: =?iso-8859-1?q?J=F6rg_=3F?= here", "Re: Jörg ? here"),
+            ("=?utf-8?B?w7w=?=  =?utf-8?B?w7w=?= b", "üü b"),
+        ] {
+            assert_eq!(readable(subject), expected);
+        }
+    }
+
+    #[test]
+    fn what_a_template_puts_before_an_address_is_a_name() {
+        for (value, expected) in [
+            ("post@example.com", "post@example.com"),
+            ("Mail at mx.example <post@a.example>", "Mail at mx.example <post@a.example>"),
+            ("\"The Post\" <post@a.example>", "\"The Post\" <post@a.example>"),
+            ("x@b.example, y <post@a.example>", "\"x@b.example, y\" <post@a.example>"),
+            ("Jörg <post@a.example>", "=?utf-8?B?SsO2cmc=?= <post@a.example>"),
+        ] {
+            assert_eq!(mailbox(value.to_owned()), expected);
+        }
+    }
+
+    #[test]
+    fn parts_are_closed_and_lines_end_with_crlf() {
+        let (envelope, outcome) = (envelope(), outcome());
+        let text = compose(&notice(&envelope, &outcome, ORIGINAL));
+        let boundary = format!("--=_{}", MessageId(9));
+        let text = String::from_utf8(text).unwrap();
+        assert_eq!(text.matches(&boundary).count(), 4);
+        assert!(text.ends_with(&format!("{boundary}--\r\n")));
+        assert_eq!(text.matches('\n').count(), text.matches("\r\n").count());
+    }
+
+    #[test]
+    fn another_server_of_ours_reads_what_it_says() {
+        let (envelope, outcome) = (envelope(), outcome());
+        let text = compose(&notice(&envelope, &outcome, ORIGINAL));
+        let Reading::Delivery(report) = report::read(&text) else { panic!("no report") };
+        assert_eq!((report.envid.as_str(), report.recipients.len()), ("env-1", 1));
+        let told = &report.recipients[0];
+        assert_eq!((told.action, told.status), (Action::Failed, outcome.status));
+        assert_eq!(told.recipient, "user@example.org");
+        assert_eq!(told.original_recipient, "rfc822;original@example.org");
+        assert_eq!(report.original.values(&["Subject".to_owned()])[0].1, "hi");
+    }
+}

@@ -1,0 +1,111 @@
+//! Other domains for the addresses in the `From` fields of a message (RFC 5322 3.6.2). Names, comments
+//! and everything else stay as they are.
+
+use std::ops::Range;
+
+use crate::headers::Headers;
+
+/// The header section in which the domain of each author is what `new` says, if it says anything of
+/// any.
+#[must_use]
+pub fn with_domains<'d>(
+    headers: &Headers<'_>,
+    new: impl Fn(&str) -> Option<&'d str>,
+) -> Option<Vec<u8>> {
+    let mut section = Vec::with_capacity(headers.section().len() + 64);
+    let mut is_changed = false;
+    for (field, name_end) in headers.fields() {
+        let mut copied = 0;
+        if field[..name_end].trim_ascii_end().eq_ignore_ascii_case(b"from") {
+            for domain in domains(field, name_end + 1) {
+                let Ok(own) = std::str::from_utf8(&field[domain.clone()]) else { continue };
+                if let Some(new) = new(own) {
+                    section.extend_from_slice(&field[copied..domain.start]);
+                    section.extend_from_slice(new.as_bytes());
+                    copied = domain.end;
+                    is_changed = true;
+                }
+            }
+        }
+        section.extend_from_slice(&field[copied..]);
+    }
+    is_changed.then_some(section)
+}
+
+/// Where the domain of each mailbox stands: behind the last `@` between angle brackets, or where there
+/// are none, outside of them.
+fn domains(field: &[u8], from: usize) -> Vec<Range<usize>> {
+    let mut found = Vec::new();
+    let (mut plain, mut bracketed): (Option<Range<usize>>, Option<Range<usize>>) = (None, None);
+    let (mut in_brackets, mut is_quoted, mut comments) = (false, false, 0_usize);
+    let mut at = from;
+    while let Some(byte) = field.get(at) {
+        at += 1;
+        match byte {
+            b'\\' if is_quoted || comments > 0 => at += 1,
+            b'"' if comments == 0 => is_quoted = !is_quoted,
+            _ if is_quoted => {}
+            b'(' => comments += 1,
+            b')' => comments = comments.saturating_sub(1),
+            _ if comments > 0 => {}
+            b'<' => in_brackets = true,
+            b'>' => in_brackets = false,
+            b'@' => {
+                let end = at + field[at..].iter().take_while(|byte| is_of_name(**byte)).count();
+                let place = if in_brackets { &mut bracketed } else { &mut plain };
+                *place = Some(at..end);
+                at = end;
+            }
+            b',' | b';' if !in_brackets => found.extend(bracketed.take().or(plain.take())),
+            _ => {}
+        }
+    }
+    found.extend(bracketed.or(plain));
+    found
+}
+
+const fn is_of_name(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | 0x80..)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn domains_change_and_the_rest_stays() {
+        let new = |domain: &str| (domain.to_lowercase() == "a.example").then_some("b.example");
+        for (value, expected) in [
+            ("x@a.example", Some("x@b.example")),
+            ("X <x@A.example>", Some("X <x@b.example>")),
+            ("x@a.example <x@a.example>", Some("x@a.example <x@b.example>")),
+            (
+                "\"x@a.example, \\\" y\" <x@a.example>",
+                Some("\"x@a.example, \\\" y\" <x@b.example>"),
+            ),
+            (
+                "(at x@a.example (or) \\) @a.example) x@a.example",
+                Some("(at x@a.example (or) \\) @a.example) x@b.example"),
+            ),
+            (
+                "X\r\n\t<x@a.example>,\r\n y@c.example, z@a.example",
+                Some("X\r\n\t<x@b.example>,\r\n y@c.example, z@b.example"),
+            ),
+            ("all: x@a.example, <y@a.example>;", Some("all: x@b.example, <y@b.example>;")),
+            ("<@a.example,@c.example:x@a.example>", Some("<@a.example,@c.example:x@b.example>")),
+            ("x@sub.a.example", None),
+            ("x@[192.0.2.1]", None),
+            ("x@", None),
+            ("\"x@a.example", None),
+            ("", None),
+        ] {
+            let text = |value: &str| {
+                format!("To: x@a.example\r\nFROM : {value}\r\nSender: x@a.example\r\n")
+            };
+            let message = text(value) + "\r\nFrom: x@a.example\r\n";
+            let found = with_domains(&Headers::parse(message.as_bytes()), new);
+            let found = found.map(|section| String::from_utf8(section).unwrap());
+            assert_eq!(found, expected.map(text), "{value}");
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Reports in a form that only their operator knows: expressions of his find the facts in their words.
+
+use super::mime::{self, Part};
+use super::{
+    About, Action, Complaint, DeliveryReport, Original, READ_BYTES, Reading, Reported, extract,
+    legacy_bounce,
+};
+use crate::Status;
+
+/// The words of a message, decoded; lines end with LF.
+pub struct Words<'a> {
+    parts: Vec<Part<'a>>,
+    text: String,
+}
+
+/// Something that was found, by the name of the group that found it.
+pub type Fact<'n> = (&'n str, String);
+
+/// What the groups for each kind of report may be called.
+#[must_use]
+pub const fn names(about: About) -> &'static [&'static str] {
+    match about {
+        About::Delivery => &["r", "or", "orig", "diag", "action", "repMta", "remMta"],
+        About::Complaint => {
+            &["reportedDomainTo", "reportedDomainFrom", "dlvSourceIp", "rcpt", "orig"]
+        }
+    }
+}
+
+impl<'a> Words<'a> {
+    /// Those of the text parts.
+    #[must_use]
+    pub fn of(message: &'a [u8]) -> Self {
+        let parts = mime::leaves(&message[..message.len().min(READ_BYTES)]);
+        let is_text = |part: &&Part<'_>| part.kind.is_empty() || part.kind.starts_with("text/");
+        let words =
+            |part: &Part<'_>| String::from_utf8_lossy(&part.content()).replace("\r\n", "\n");
+        let text = parts.iter().filter(is_text).map(words).collect::<Vec<_>>().join("\n");
+        Self { parts, text }
+    }
+
+    /// All of them.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// The report that these facts make.
+    #[must_use]
+    pub fn report(&self, about: About, format: &str, found: &[Fact<'_>]) -> Reading {
+        let fact = |name: &str| {
+            let fact = found.iter().find(|(known, _)| *known == name);
+            extract::line(fact.map_or("", |(_, value)| value))
+        };
+        let address = |name: &str| extract::address(&fact(name)).unwrap_or_default();
+        let format = format.to_owned().into();
+        match about {
+            About::Delivery => Reading::Delivery(DeliveryReport {
+                format,
+                sender: address("or"),
+                envid: String::new(),
+                reporting_mta: fact("repMta"),
+                recipients: vec![reported(&fact, address("r"))],
+                original: self.original(),
+            }),
+            About::Complaint => Reading::Complaint(Complaint {
+                format,
+                sender: address("orig"),
+                recipients: Some(address("rcpt")).filter(|to| !to.is_empty()).into_iter().collect(),
+                reporting_mta: fact("reportedDomainFrom"),
+                source_ip: fact("dlvSourceIp"),
+                reported_domain: fact("reportedDomainTo"),
+                original: self.original(),
+                ..Complaint::default()
+            }),
+        }
+    }
+
+    /// The message that the report is about: a part of it, or quoted below a line of hyphens.
+    fn original(&self) -> Original {
+        let enclosed = Original::among(&self.parts);
+        if enclosed.is_empty() { legacy_bounce::below_mark(self.text.as_bytes()) } else { enclosed }
+    }
+}
+
+fn reported(fact: &impl Fn(&str) -> String, recipient: String) -> Reported {
+    let diagnostic = fact("diag");
+    let status = extract::status(&diagnostic);
+    let action = Action::parse(&fact("action")).unwrap_or(match status {
+        Some(Status(4, ..)) => Action::Delayed,
+        Some(_) | None => Action::Failed,
+    });
+    let kind = if extract::reply(&diagnostic).is_some() { "smtp" } else { "x-text" };
+    Reported {
+        action,
+        recipient,
+        original_recipient: fact("orig"),
+        status: status.unwrap_or(match action {
+            Action::Failed => Status(5, 0, 0),
+            Action::Delayed => Status(4, 0, 0),
+            Action::Delivered | Action::Relayed | Action::Expanded => Status(2, 0, 0),
+        }),
+        diagnostic: match diagnostic.as_str() {
+            "" => diagnostic,
+            said => format!("{kind};{said}"),
+        },
+        mta: fact("remMta"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MESSAGE: &str = "Subject: x\r\nContent-Transfer-Encoding: quoted-printable\r\n\r\n\
+        Mail to user@x.exam=\r\nple is back.\r\n\r\n-----\r\nX-Campaign: 4711\r\n\r\nhello\r\n";
+
+    #[test]
+    fn facts_become_a_report_with_the_message_that_is_quoted() {
+        let words = Words::of(MESSAGE.as_bytes());
+        assert!(words.as_str().starts_with("Mail to user@x.example is back.\n\n"));
+        let fact = |name, value: &str| (name, value.to_owned());
+        let found = [fact("r", "<user@x.example>"), fact("diag", "550 5.1.1\nno such user")];
+        let reading = words.report(About::Delivery, "/etc/p", &found);
+        let Reading::Delivery(report) = reading else { panic!("{reading:?}") };
+        let told = &report.recipients[0];
+        assert_eq!((told.recipient.as_str(), told.action), ("user@x.example", Action::Failed));
+        assert_eq!((told.status, report.format.as_ref()), (Status(5, 1, 1), "/etc/p"));
+        assert_eq!(told.diagnostic, "smtp;550 5.1.1 no such user");
+        assert_eq!(report.original.values(&["X-Campaign".to_owned()])[0].1, "4711");
+
+        let found = [fact("dlvSourceIp", "192.0.2.1"), fact("orig", "n@y.example")];
+        let reading = words.report(About::Complaint, "p", &found);
+        let Reading::Complaint(complaint) = reading else { panic!("{reading:?}") };
+        assert_eq!(complaint.source_ip, "192.0.2.1");
+        assert_eq!((complaint.sender.as_str(), complaint.recipients.len()), ("n@y.example", 0));
+    }
+}

@@ -1,0 +1,184 @@
+//! Facts out of text that people or programs wrote.
+
+use std::net::IpAddr;
+
+use crate::Status;
+use crate::address::Address;
+
+/// Characters of one fact.
+const FACT_CHARS: usize = 1000;
+
+/// A text as one line: blanks joined, no controls, cut to a bearable length.
+pub(super) fn line(text: &str) -> String {
+    let words: Vec<&str> = text.split_whitespace().collect();
+    words.join(" ").chars().filter(|c| !c.is_control()).take(FACT_CHARS).collect()
+}
+
+/// The value in `type; value` (RFC 3464 2.1.2).
+pub(super) fn value(typed: &str) -> &str {
+    typed.split_once(';').map_or(typed, |(_, value)| value).trim()
+}
+
+/// `type; value` as accounting writes it: without the blank.
+pub(super) fn typed(text: &str) -> String {
+    match text.split_once(';') {
+        Some((kind, value)) => format!("{};{}", line(kind), line(value)),
+        None => line(text),
+    }
+}
+
+/// The mail address in `rfc822; user@host`, `<user@host>` or `Name <user@host>`; none where it is
+/// hidden.
+pub(super) fn address(text: &str) -> Option<String> {
+    let text = value(text);
+    let inner = text.split_once('<').and_then(|(_, rest)| rest.split_once('>'));
+    let word = inner.map_or(text, |(inner, _)| inner).split_whitespace().next()?;
+    complete(word.trim_end_matches([',', ':', '.']))
+}
+
+/// Without the quotes that this server has put around odd local parts: rows about the same address have the
+/// same text.
+fn complete(text: &str) -> Option<String> {
+    let address = Address::parse(text).ok().filter(|address| !address.domain().is_empty())?;
+    Some(address.unquoted().into_owned())
+}
+
+/// The recipient in a sender such as `news-user=example.com@bounces.example.net`: what stands behind the
+/// first hyphen, with the last equals sign for its `@`.
+#[must_use]
+pub fn verp(sender: &str) -> Option<String> {
+    let (local, _) = sender.rsplit_once('@')?;
+    let (_, recipient) = local.split_once('-')?;
+    let (user, domain) = recipient.rsplit_once('=')?;
+    complete(&format!("{user}@{domain}")).filter(|_| domain.contains('.'))
+}
+
+/// The first enhanced status code in a text.
+pub(super) fn status(text: &str) -> Option<Status> {
+    let between = |c: char| !(c.is_ascii_alphanumeric() || c == '.');
+    text.split(between).find_map(|word| {
+        let mut numbers = word.trim_end_matches('.').split('.');
+        let (class, subject, detail) = (numbers.next()?, numbers.next()?, numbers.next()?);
+        let is_number = |text: &str| text.len() <= 3 && text.bytes().all(|b| b.is_ascii_digit());
+        let is_code = matches!(class, "2" | "4" | "5") && numbers.next().is_none();
+        if !is_code || !is_number(subject) || !is_number(detail) {
+            return None;
+        }
+        Some(Status(class.parse().ok()?, subject.parse().ok()?, detail.parse().ok()?))
+    })
+}
+
+/// The first SMTP reply in a text that refuses something, from its code on.
+pub(super) fn reply(text: &str) -> Option<&str> {
+    let bytes = text.as_bytes();
+    let is_code = |at: usize| {
+        let code = matches!(
+            bytes.get(at..at + 3),
+            Some([b'4', b'2' | b'3' | b'5' | b'7', b'0'..=b'9'])
+                | Some([b'5', b'0' | b'2' | b'3' | b'5' | b'7', b'0'..=b'9'])
+        );
+        let begins = at == 0 || !(bytes[at - 1].is_ascii_alphanumeric() || bytes[at - 1] == b'.');
+        code && begins && matches!(bytes.get(at + 3), None | Some(b' ' | b'-' | b'\r' | b'\n'))
+    };
+    (0..bytes.len()).find(|at| is_code(*at)).map(|at| &text[at..])
+}
+
+/// The server that a text names, as in `host mx.example.com [192.0.2.1]`: name and address.
+pub(super) fn host(text: &str) -> Option<String> {
+    let mut before = "";
+    for word in text.split_whitespace() {
+        let bare = word.trim_matches(['[', ']', '(', ')', ':', ',', '.']);
+        if let Ok(address) = bare.parse::<IpAddr>() {
+            let is_named = before.contains('.') && word.starts_with(['[', '(']);
+            return Some(match is_named {
+                true => format!("{} ({address})", line(before.trim_end_matches('.'))),
+                false => address.to_string(),
+            });
+        }
+        before = word;
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fact_is_one_line_of_bearable_length() {
+        assert_eq!(line(" a\r\n\tb\u{7}  c "), "a b c");
+        assert_eq!(line(&"\u{fc}".repeat(5000)).chars().count(), FACT_CHARS);
+        assert_eq!(typed("smtp; 550  no\r\n such user"), "smtp;550 no such user");
+        assert_eq!(typed("plain"), "plain");
+    }
+
+    #[test]
+    fn addresses_are_found_in_every_form() {
+        for (text, expected) in [
+            ("rfc822; user@x.example", Some("user@x.example")),
+            ("RFC822;<user@x.example> (expanded from <a@b.example>)", Some("user@x.example")),
+            ("User <user@x.example>", Some("user@x.example")),
+            ("user@x.example:", Some("user@x.example")),
+            ("rfc822; \u{fc}@x.example", Some("\u{fc}@x.example")),
+            ("rfc822; a..b.@x.example", Some("a..b.@x.example")),
+            ("<\"a..b.\"@x.example>:", Some("a..b.@x.example")),
+            ("X400; /C=US/", None),
+            ("redacted", None),
+            ("postmaster", None),
+            ("<>", None),
+            ("", None),
+        ] {
+            assert_eq!(address(text).as_deref(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn senders_tell_their_recipient() {
+        for (sender, expected) in [
+            ("news-user=x.example@b.example", Some("user@x.example")),
+            ("news-a-b+c=d=x.example@b.example", Some("a-b+c=d@x.example")),
+            ("news-a..b.=x.example@b.example", Some("a..b.@x.example")),
+            ("news-4711@b.example", None),
+            ("news-token==@b.example", None),
+            ("news-a=b@c.example", None),
+            ("user=x.example@b.example", None),
+            ("", None),
+        ] {
+            assert_eq!(verp(sender).as_deref(), expected, "{sender}");
+        }
+    }
+
+    #[test]
+    fn codes_are_told_from_other_numbers() {
+        for (text, expected) in [
+            ("5.1.1", Some(Status(5, 1, 1))),
+            ("5.7.1 (delivery not authorized)", Some(Status(5, 7, 1))),
+            ("no mailbox here by that name. (#5.1.1)", Some(Status(5, 1, 1))),
+            ("host 5.1.2.3 said 4.2.2.", Some(Status(4, 2, 2))),
+            ("3.1.1 5.1 5.1.1111 v5.1.1x 5..", None),
+            ("smtp;550-5.1.10 who?", Some(Status(5, 1, 10))),
+        ] {
+            assert_eq!(status(text), expected, "{text}");
+        }
+        for (text, expected) in [
+            ("host mx [192.0.2.1]: 550 5.1.1 who?", Some("550 5.1.1 who?")),
+            ("said:\r\n550-5.7.1 no", Some("550-5.7.1 no")),
+            ("552", Some("552")),
+            ("1550 x 192.0.2.550 250 ok 5501 400 seconds", None),
+        ] {
+            assert_eq!(reply(text), expected, "{text}");
+        }
+    }
+    #[test]
+    fn servers_have_a_name_and_an_address() {
+        for (text, expected) in [
+            ("host mx.x.example [192.0.2.1]: 550 no", Some("mx.x.example (192.0.2.1)")),
+            ("mx.x.example. (2001:db8::1, a server)", Some("mx.x.example (2001:db8::1)")),
+            ("said 192.0.2.1 on 5.1.1", Some("192.0.2.1")),
+            ("[192.0.2.1]", Some("192.0.2.1")),
+            ("mx.x.example", None),
+        ] {
+            assert_eq!(host(text).as_deref(), expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Fields in groups, as the parts for machines have them (RFC 3464 2.1, RFC 5965 2).
+
+use super::extract;
+
+/// Fields that stand together, names in lower case.
+#[derive(Debug, Default)]
+pub(super) struct Group(Vec<(String, String)>);
+
+impl Group {
+    /// The value of the first field with this name.
+    pub(super) fn get(&self, name: &str) -> &str {
+        self.all(name).next().unwrap_or_default()
+    }
+
+    /// The values of all fields with this name.
+    pub(super) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.all(name).next().is_some()
+    }
+
+    pub(super) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// One group out of all.
+    pub(super) fn joined(groups: Vec<Self>) -> Self {
+        Self(groups.into_iter().flat_map(|group| group.0).collect())
+    }
+
+    /// Names and values, each a line.
+    pub(super) fn into_lines(self) -> Vec<(String, String)> {
+        self.0.into_iter().map(|(name, value)| (name, extract::line(&value))).collect()
+    }
+
+    /// Cuts it before each field with this name but the first.
+    pub(super) fn parted_by(self, name: &str) -> Vec<Self> {
+        let mut groups = vec![Self::default()];
+        for field in self.0 {
+            let last = groups.len() - 1;
+            if field.0 == name && groups[last].has(name) {
+                groups.push(Self(vec![field]));
+            } else {
+                groups[last].0.push(field);
+            }
+        }
+        groups
+    }
+}
+
+/// Reads fields; a blank line ends a group. A line that is no field belongs to the one before it: there
+/// are servers that forget to fold.
+pub(super) fn groups(text: &[u8]) -> Vec<Group> {
+    let text = String::from_utf8_lossy(text);
+    let (mut groups, mut group) = (Vec::new(), Group::default());
+    for line in text.lines() {
+        if line.trim().is_empty() {
+            if !group.is_empty() {
+                groups.push(std::mem::take(&mut group));
+            }
+        } else if let Some((name, value)) = field(line) {
+            group.0.push((name.to_ascii_lowercase(), value.trim().to_owned()));
+        } else if let Some((_, value)) = group.0.last_mut() {
+            value.push(' ');
+            value.push_str(line.trim());
+        }
+    }
+    groups.extend(Some(group).filter(|group| !group.is_empty()));
+    groups
+}
+
+fn field(line: &str) -> Option<(&str, &str)> {
+    let (name, value) = line.split_once(':')?;
+    let is_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic());
+    is_name.then_some((name, value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_end_at_blank_lines_and_odd_lines_go_on() {
+        let text = b"\r\nA: 1\r\n  2\r\nb:3: 4\r\nnot a field\r\n \r\n\r\nA : x\r\na: 5\r\nA:6";
+        let read = groups(text);
+        let shown: Vec<_> = read.iter().map(|group| group.0.clone()).collect();
+        let field = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+        assert_eq!(
+            shown,
+            [
+                vec![field("a", "1 2"), field("b", "3: 4 not a field")],
+                vec![field("a", "5"), field("a", "6")]
+            ]
+        );
+        assert_eq!((read[1].get("a"), read[1].get("b")), ("5", ""));
+        assert!(groups(b"\r\n").is_empty());
+    }
+
+    #[test]
+    fn a_group_is_parted_where_a_name_comes_again() {
+        let group = groups(b"x: 0\r\na: 1\r\nb: 2\r\na: 3\r\nb: 4\r\n").remove(0);
+        let parted = group.parted_by("a");
+        let shown: Vec<_> = parted.iter().map(|one| (one.get("a"), one.get("b"))).collect();
+        assert_eq!(shown, [("1", "2"), ("3", "4")]);
+        assert_eq!(parted[0].get("x"), "0");
+    }
+}

@@ -1,0 +1,155 @@
+//! Notices without a part for machines, from before RFC 3464 or in spite of it: those of qmail
+//! (<https://cr.yp.to/proto/qsbmf.txt>), of Exim and others that name the recipients in a header, and of
+//! Sendmail where it makes no MIME.
+//!
+//! Only what has the marks of one of them is read: an answer from somebody on holiday is none.
+
+use std::collections::HashMap;
+
+use super::mime::Part;
+use super::{About, Action, DeliveryReport, Original, RECIPIENTS_MAX, Reading, Reported, extract};
+use crate::Status;
+use crate::headers::Headers;
+
+/// The header that names the recipients.
+const FAILED: &str = "x-failed-recipients";
+/// How qmail begins.
+const QMAIL: &str = "Hi. This is the";
+/// The end of the line above Sendmail's recipients.
+const SENDMAIL: &str = "had permanent fatal errors -----";
+
+/// Reads one of these forms.
+pub(super) fn read(headers: &Headers<'_>, parts: &[Part<'_>]) -> Option<Reading> {
+    let text = parts.iter().find(|part| matches!(part.kind.as_str(), "" | "text/plain"))?;
+    let content = text.content();
+    let text = String::from_utf8_lossy(&content);
+    let (format, recipients) = if headers.count(FAILED) > 0 {
+        ("exim", of_header(headers, &text))
+    } else if text.trim_start().starts_with(QMAIL) {
+        ("qmail", of_qmail(&text))
+    } else {
+        ("sendmail", of_sendmail(&text))
+    };
+    if recipients.is_empty() {
+        return None;
+    }
+    if recipients.len() > RECIPIENTS_MAX {
+        return Some(Reading::Broken(About::Delivery, "it is about too many recipients"));
+    }
+    let enclosed = Some(Original::among(parts)).filter(|original| !original.is_empty());
+    Some(Reading::Delivery(DeliveryReport {
+        format: format.into(),
+        sender: String::new(),
+        envid: String::new(),
+        reporting_mta: String::new(),
+        recipients,
+        original: enclosed.unwrap_or_else(|| below_mark(&content)),
+    }))
+}
+
+/// `X-Failed-Recipients: a@x.example, b@y.example`; the text says why, below each address or once for
+/// all.
+fn of_header(headers: &Headers<'_>, text: &str) -> Vec<Reported> {
+    let text = notice_alone(text);
+    let reasons = below_addresses(text);
+    let of_all = failed(text);
+    let lists: Vec<String> = headers.all(FAILED).collect();
+    let named = lists.iter().flat_map(|list| list.split(',')).filter_map(extract::address);
+    let about = |recipient: String| {
+        let said = reasons.get(&recipient.to_lowercase());
+        Reported { recipient, ..said.map_or_else(|| of_all.clone(), |said| failed(said)) }
+    };
+    named.take(RECIPIENTS_MAX + 1).map(about).collect()
+}
+
+/// What stands below each line that is an address, until the next one or a blank line.
+fn below_addresses(text: &str) -> HashMap<String, String> {
+    let mut reasons: HashMap<String, String> = HashMap::new();
+    let mut current = None;
+    for line in text.lines().map(str::trim) {
+        let is_word = !line.contains(char::is_whitespace);
+        if line.is_empty() {
+            current = None;
+        } else if let Some(recipient) = extract::address(line).filter(|_| is_word) {
+            current = Some(recipient.to_lowercase());
+        } else if let Some(recipient) = &current {
+            let said = reasons.entry(recipient.clone()).or_default();
+            said.push_str(line);
+            said.push(' ');
+        }
+    }
+    reasons
+}
+
+/// Paragraphs that begin with `<recipient>:`, until one begins with a hyphen.
+fn of_qmail(text: &str) -> Vec<Reported> {
+    let paragraphs = text.split("\r\n\r\n").map(str::trim_start);
+    let paragraphs = paragraphs.take_while(|paragraph| !paragraph.starts_with('-'));
+    let about = |paragraph: &str| {
+        let (recipient, said) = paragraph.strip_prefix('<')?.split_once(">:")?;
+        let said = said.split_once("\r\nGiving up on ").map_or(said, |(decisive, _)| decisive);
+        Some(Reported { recipient: extract::address(recipient)?, ..failed(said) })
+    };
+    paragraphs.filter_map(about).take(RECIPIENTS_MAX + 1).collect()
+}
+
+/// Lines below the mark, each a recipient or, in parentheses, why the one before it failed. Without a
+/// reason the transcript below has it.
+fn of_sendmail(text: &str) -> Vec<Reported> {
+    let Some((_, rest)) = text.split_once(SENDMAIL) else { return Vec::new() };
+    let (list, transcript) = rest.trim_start().split_once("\r\n\r\n").unwrap_or((rest, ""));
+    let transcript = transcript.split_once("\r\n").map_or("", |(_, below_title)| below_title);
+    let of_all = failed(notice_alone(transcript));
+    let mut recipients: Vec<Reported> = Vec::new();
+    for line in list.lines().map(str::trim) {
+        if line.starts_with('(') {
+            let reason = line.strip_prefix("(reason:").map(|rest| rest.trim_end_matches(')'));
+            if let (Some(reason), Some(last)) = (reason, recipients.last_mut()) {
+                let recipient = std::mem::take(&mut last.recipient);
+                *last = Reported { recipient, ..failed(reason) };
+            }
+        } else if let Some(recipient) = extract::address(line) {
+            recipients.push(Reported { recipient, ..of_all.clone() });
+        }
+        if recipients.len() > RECIPIENTS_MAX {
+            break;
+        }
+    }
+    recipients
+}
+
+/// What a text tells of a failure; it is not said whose.
+fn failed(said: &str) -> Reported {
+    let reply = extract::reply(said);
+    let decisive = reply.unwrap_or(said).split("\r\n\r\n").next().unwrap_or_default();
+    let kind = if reply.is_some() { "smtp" } else { "x-text" };
+    let words = extract::line(decisive);
+    Reported {
+        action: Action::Failed,
+        recipient: String::new(),
+        original_recipient: String::new(),
+        status: extract::status(decisive).unwrap_or(Status(5, 0, 0)),
+        diagnostic: if words.is_empty() { words } else { format!("{kind};{words}") },
+        mta: extract::host(said).unwrap_or_default(),
+    }
+}
+
+/// A text without the message that it quotes below a line of hyphens.
+fn notice_alone(text: &str) -> &str {
+    text.find("\r\n--").map_or(text, |end| &text[..end])
+}
+
+/// The message that is quoted below a line of hyphens.
+pub(super) fn below_mark(text: &[u8]) -> Original {
+    let mut at = 0;
+    for line in text.split_inclusive(|byte| *byte == b'\n') {
+        at += line.len();
+        if line.trim_ascii_start().starts_with(b"--") {
+            let original = Original::new(&text[at..]);
+            if !original.is_empty() {
+                return original;
+            }
+        }
+    }
+    Original::default()
+}

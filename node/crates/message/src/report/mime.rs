@@ -1,0 +1,256 @@
+//! The parts of a message (RFC 2045, RFC 2046), as far as reports need them.
+//!
+//! `mail_parser::MessageParser` is not used: it opens messages within messages without bound, and
+//! half a MiB of them, which anybody may send, overflows the stack and ends the process. Where a
+//! multipart within another was cut, it loses the parts behind it.
+
+use std::borrow::Cow;
+
+use mail_parser::decoders::base64::base64_decode;
+use mail_parser::decoders::quoted_printable::quoted_printable_decode_char;
+use memchr::{memchr, memmem};
+
+use crate::headers::Headers;
+
+/// Parts that are looked at.
+const PARTS_MAX: usize = 50;
+/// Multiparts within each other that are opened.
+const DEPTH_MAX: usize = 5;
+
+/// A part that holds no others. A message within the message is one.
+#[derive(Debug)]
+pub(super) struct Part<'a> {
+    /// `type/subtype` in lower case; empty when it does not say.
+    pub(super) kind: String,
+    encoding: String,
+    text: &'a [u8],
+}
+
+impl Part<'_> {
+    /// What it holds; lines end with CRLF.
+    pub(super) fn content(&self) -> Cow<'_, [u8]> {
+        match self.encoding.as_str() {
+            "base64" => Cow::Owned(with_crlf(&from_base64(self.text))),
+            "quoted-printable" => Cow::Owned(with_crlf(&from_quoted_printable(self.text))),
+            _ => Cow::Borrowed(self.text),
+        }
+    }
+}
+
+/// The parts of a message in their order; the message itself if it has none.
+pub(super) fn leaves(message: &[u8]) -> Vec<Part<'_>> {
+    let mut found = Vec::new();
+    open(message, DEPTH_MAX, &mut found);
+    found
+}
+
+fn open<'a>(entity: &'a [u8], deeper: usize, found: &mut Vec<Part<'a>>) {
+    if found.len() >= PARTS_MAX {
+        return;
+    }
+    let headers = Headers::parse(entity);
+    let declared = headers.get("content-type").unwrap_or_default();
+    let (kind, parameters) = declared.split_once(';').unwrap_or((&declared, ""));
+    let kind = kind.trim().to_ascii_lowercase();
+    let text = &entity[headers.body_offset()..];
+    let is_multipart = kind.starts_with("multipart/") && deeper > 0;
+    if let Some(boundary) = parameter(parameters, "boundary").filter(|_| is_multipart) {
+        for part in split(text, &boundary) {
+            open(part, deeper - 1, found);
+        }
+        return;
+    }
+    let encoding = headers.get("content-transfer-encoding").unwrap_or_default();
+    found.push(Part { kind, encoding: encoding.to_ascii_lowercase(), text });
+}
+
+/// The value of a parameter, as in `report-type=delivery-status; boundary="=_1"`.
+fn parameter(parameters: &str, name: &str) -> Option<String> {
+    let mut rest = parameters;
+    loop {
+        let (key, after) = rest.split_once('=')?;
+        let key = key.trim_matches(|c: char| c == ';' || c.is_whitespace());
+        let (value, tail) = match after.trim_start().strip_prefix('"') {
+            Some(quoted) => unquoted(quoted),
+            None => {
+                let (value, tail) = after.split_once(';').unwrap_or((after, ""));
+                (value.trim().to_owned(), tail)
+            }
+        };
+        if key.eq_ignore_ascii_case(name) {
+            return Some(value).filter(|value| !value.is_empty());
+        }
+        rest = tail;
+    }
+}
+
+/// A quoted string up to its closing quote, and what follows.
+fn unquoted(text: &str) -> (String, &str) {
+    let mut value = String::new();
+    let mut characters = text.char_indices();
+    while let Some((at, character)) = characters.next() {
+        match character {
+            '"' => return (value, &text[at + 1..]),
+            '\\' => value.extend(characters.next().map(|(_, escaped)| escaped)),
+            plain => value.push(plain),
+        }
+    }
+    (value, "")
+}
+
+/// What stands between lines that begin with `--` and the boundary. The last one may lack its end: the
+/// message was cut.
+fn split<'a>(text: &'a [u8], boundary: &str) -> Vec<&'a [u8]> {
+    let mark = format!("--{boundary}");
+    let mut parts = Vec::new();
+    let mut start = None;
+    for at in memmem::find_iter(text, &mark) {
+        let after = &text[at + mark.len()..];
+        let line = &after[..memchr(b'\n', after).map_or(after.len(), |end| end + 1)];
+        let is_last = line.starts_with(b"--");
+        let begins_line = at == 0 || text[at - 1] == b'\n';
+        // Another boundary may begin like this one.
+        if !begins_line || !(is_last || line.trim_ascii().is_empty()) {
+            continue;
+        }
+        if let Some(part) = start.and_then(|start| text.get(start..at)) {
+            parts.push(part.strip_suffix(b"\r\n").unwrap_or(part));
+        }
+        start = (!is_last).then_some(at + mark.len() + line.len());
+        if is_last || parts.len() >= PARTS_MAX {
+            return parts;
+        }
+    }
+    parts.extend(start.map(|start| &text[start..]));
+    parts
+}
+
+fn from_base64(text: &[u8]) -> Vec<u8> {
+    let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/');
+    let digits = text.iter().copied().take_while(|byte| *byte != b'=').filter(is_digit);
+    base64_decode(&digits.collect::<Vec<u8>>()).unwrap_or_default()
+}
+
+fn from_quoted_printable(text: &[u8]) -> Vec<u8> {
+    let mut decoded = Vec::with_capacity(text.len());
+    let mut rest = text;
+    while let Some(at) = memchr(b'=', rest) {
+        decoded.extend_from_slice(&rest[..at]);
+        let after = &rest[at + 1..];
+        rest = if let Some(next_line) = after.strip_prefix(b"\r\n") {
+            next_line
+        } else if let [high, low, behind @ ..] = after
+            && let Some(byte) = quoted_printable_decode_char(*high, *low)
+        {
+            decoded.push(byte);
+            behind
+        } else {
+            decoded.push(b'=');
+            after
+        };
+    }
+    decoded.extend_from_slice(rest);
+    decoded
+}
+
+fn with_crlf(text: &[u8]) -> Vec<u8> {
+    let mut whole = Vec::with_capacity(text.len() + text.len() / 16);
+    for line in text.split_inclusive(|byte| *byte == b'\n') {
+        let Some(line) = line.strip_suffix(b"\n") else {
+            whole.extend_from_slice(line);
+            break;
+        };
+        whole.extend_from_slice(line.strip_suffix(b"\r").unwrap_or(line));
+        whole.extend_from_slice(b"\r\n");
+    }
+    whole
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn kinds(message: &str) -> Vec<(String, String)> {
+        let text = |part: &Part<'_>| String::from_utf8_lossy(&part.content()).into_owned();
+        leaves(message.as_bytes()).iter().map(|part| (part.kind.clone(), text(part))).collect()
+    }
+
+    fn check(message: &str, expected: &[(&str, &str)]) {
+        let expected: Vec<_> =
+            expected.iter().map(|(kind, text)| ((*kind).to_owned(), (*text).to_owned())).collect();
+        assert_eq!(kinds(message), expected, "{message}");
+    }
+
+    #[test]
+    fn a_message_without_parts_is_one() {
+        check("Subject: x\r\n\r\nhello\r\n", &[("", "hello\r\n")]);
+        check("Content-Type: Text/Plain; charset=x\r\n\r\na", &[("text/plain", "a")]);
+        check("", &[("", "")]);
+        // Without a boundary there are no parts.
+        check("Content-Type: multipart/mixed\r\n\r\n--\r\nx", &[("multipart/mixed", "--\r\nx")]);
+    }
+
+    #[test]
+    fn parts_are_found_within_parts_and_messages_stay_closed() {
+        let message = "Content-Type: multipart/mixed;\r\n\tx=1; boundary=\"a b\"\r\n\r\n\
+            preamble\r\n--a b\r\n\r\nfirst\r\n--a b \r\n\
+            Content-Type: multipart/alternative; boundary=in\r\n\r\n\
+            --in\r\nContent-Type: text/html\r\n\r\n--inner\r\n--in--\r\n\r\n--a b\r\n\
+            Content-Type: message/rfc822\r\n\r\n\
+            Content-Type: multipart/mixed; boundary=c\r\n\r\n--c\r\n\r\nx\r\n--c--\r\n--a b--\r\n\
+            --a b\r\n\r\nepilogue";
+        check(
+            message,
+            &[
+                ("", "first"),
+                ("text/html", "--inner"),
+                (
+                    "message/rfc822",
+                    "Content-Type: multipart/mixed; boundary=c\r\n\r\n--c\r\n\r\nx\r\n--c--",
+                ),
+            ],
+        );
+    }
+
+    #[test]
+    fn a_cut_message_keeps_what_is_there() {
+        let head = "Content-Type: multipart/mixed; boundary=b\r\n\r\n";
+        check(&format!("{head}--b\r\n\r\none\r\n--b\r\n\r\ntwo"), &[("", "one"), ("", "two")]);
+        check(&format!("{head}--b"), &[("", "")]);
+        check(head, &[]);
+    }
+
+    #[test]
+    fn contents_are_decoded() {
+        let encoded = |how: &str, text: &str| {
+            let message = format!("Content-Transfer-Encoding: {how}\r\n\r\n{text}");
+            kinds(&message).remove(0).1
+        };
+        for (how, text, expected) in [
+            ("base64", "QTogMQpCOiAyCg==\r\n", "A: 1\r\nB: 2\r\n"),
+            ("BASE64", "QTog\r\nMQpC", "A: 1\r\nB"),
+            ("base64", "QTogMQpCO", "A: 1\r\nB"),
+            ("base64", "", ""),
+            ("quoted-printable", "a=3D1=\r\n2=0A=zz=", "a=12\r\n=zz="),
+            ("Quoted-Printable", "=+1=C3=BC\r\n", "=+1\u{fc}\r\n"),
+            ("8bit", "a=3D\r\n", "a=3D\r\n"),
+        ] {
+            assert_eq!(encoded(how, text), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn neither_number_nor_depth_of_parts_is_without_bounds() {
+        let many = format!(
+            "Content-Type: multipart/mixed; boundary=b\r\n\r\n{}",
+            "--b\r\n\r\nx\r\n".repeat(10_000)
+        );
+        assert!(leaves(many.as_bytes()).len() <= PARTS_MAX);
+        let deep: String = (0..1000)
+            .map(|n| format!("Content-Type: multipart/mixed; boundary=b{n}\r\n\r\n--b{n}\r\n"))
+            .collect();
+        assert_eq!(leaves(deep.as_bytes()).len(), 1);
+        let messages = "Content-Type: message/rfc822\r\n\r\n".repeat(100_000);
+        assert_eq!(leaves(messages.as_bytes()).len(), 1);
+    }
+}

@@ -1,0 +1,159 @@
+//! When a message may be sent: `x-schedule:`, and `*schedule` of mail merges.
+
+use convoy_base::clock::Timestamp;
+
+/// Spans that one message may name.
+const MAX_SPANS: usize = 100;
+
+/// A span of time: from its first moment to the one behind its last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Span {
+    /// It begins then.
+    pub from: Timestamp,
+    /// It is over then.
+    pub until: Timestamp,
+}
+
+/// The spans in which a message may be sent; at least one, in any order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Schedule(Vec<Span>);
+
+/// What a schedule says about a moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Turn {
+    /// The message may be sent.
+    Now,
+    /// It has to wait until then.
+    From(Timestamp),
+    /// It will never be sent any more.
+    Over,
+}
+
+/// Why a text is no schedule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadSchedule {
+    /// It has another form.
+    #[error("spans like 2030-01-31 08:00:00/2030-01-31 17:30:00 are expected")]
+    Form,
+    /// A span is over before it begins.
+    #[error("a span ends before it begins")]
+    Backwards,
+    /// It cannot be kept.
+    #[error("more than {MAX_SPANS} spans")]
+    TooLong,
+}
+
+impl Schedule {
+    /// A schedule of these spans; none without any.
+    #[must_use]
+    pub fn new(spans: Vec<Span>) -> Option<Self> {
+        (!spans.is_empty()).then_some(Self(spans))
+    }
+
+    /// Reads `START/END, START/END`, each `YYYY-MM-DD HH:MM:SS` in the time zone of this node.
+    ///
+    /// # Errors
+    ///
+    /// Says what is wrong.
+    pub fn parse(text: &str) -> Result<Self, BadSchedule> {
+        let mut spans = Vec::new();
+        for part in text.split(',') {
+            if spans.len() == MAX_SPANS {
+                return Err(BadSchedule::TooLong);
+            }
+            let (from, until) = part.split_once('/').ok_or(BadSchedule::Form)?;
+            let time = |text: &str| Timestamp::parse_local(text.trim()).ok_or(BadSchedule::Form);
+            let span = Span { from: time(from)?, until: time(until)? };
+            if span.until <= span.from {
+                return Err(BadSchedule::Backwards);
+            }
+            spans.push(span);
+        }
+        Ok(Self(spans))
+    }
+
+    /// All spans.
+    #[must_use]
+    pub fn spans(&self) -> &[Span] {
+        &self.0
+    }
+
+    /// May the message be sent at `now`, and if not, when?
+    #[must_use]
+    pub fn turn(&self, now: Timestamp) -> Turn {
+        if self.0.iter().any(|span| span.from <= now && now < span.until) {
+            return Turn::Now;
+        }
+        let later = self.0.iter().map(|span| span.from).filter(|from| *from > now);
+        later.min().map_or(Turn::Over, Turn::From)
+    }
+
+    /// When the last span is over.
+    #[must_use]
+    pub fn end(&self) -> Timestamp {
+        self.0.iter().map(|span| span.until).max().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_waits_for_its_spans_and_is_late_behind_the_last() {
+        let span = |from, until| Span { from: Timestamp(from), until: Timestamp(until) };
+        let schedule = Schedule::new(vec![span(50, 60), span(10, 20), span(15, 30)]).unwrap();
+        let at = |moment| Turn::From(Timestamp(moment));
+        for (now, expected) in [
+            (0, at(10)),
+            (10, Turn::Now),
+            (29, Turn::Now),
+            (30, at(50)),
+            (59, Turn::Now),
+            (60, Turn::Over),
+            (1000, Turn::Over),
+        ] {
+            assert_eq!(schedule.turn(Timestamp(now)), expected, "{now}");
+        }
+        assert_eq!(schedule.end(), Timestamp(60));
+        assert_eq!(Schedule::new(Vec::new()), None);
+    }
+
+    #[test]
+    fn spans_are_read_in_the_local_time() {
+        let text =
+            "2030-01-31 08:00:00 / 2030-01-31 17:30:00,2030-02-01 08:00:00/2030-02-02 09:00:00";
+        let schedule = Schedule::parse(text).unwrap();
+        let shown: Vec<String> = schedule
+            .spans()
+            .iter()
+            .flat_map(|span| [span.from, span.until])
+            .map(|at| at.local().strftime("%Y-%m-%d %H:%M:%S").to_string())
+            .collect();
+        let expected = [
+            "2030-01-31 08:00:00",
+            "2030-01-31 17:30:00",
+            "2030-02-01 08:00:00",
+            "2030-02-02 09:00:00",
+        ];
+        assert_eq!(shown, expected);
+    }
+
+    #[test]
+    fn what_is_no_schedule_is_refused() {
+        let span = "2030-01-31 08:00:00/2030-01-31 17:30:00";
+        let many = vec![span; MAX_SPANS + 1].join(", ");
+        for (text, expected) in [
+            ("", BadSchedule::Form),
+            ("tomorrow", BadSchedule::Form),
+            ("2030-01-31 08:00:00", BadSchedule::Form),
+            ("2030-01-31/2030-02-01", BadSchedule::Form),
+            ("2030-02-31 08:00:00/2030-03-31 17:30:00", BadSchedule::Form),
+            ("2030-01-31 08:00:00/2030-01-31 17:30:00,", BadSchedule::Form),
+            ("2030-01-31 08:00:00/2030-01-31 08:00:00", BadSchedule::Backwards),
+            (&many, BadSchedule::TooLong),
+        ] {
+            assert_eq!(Schedule::parse(text), Err(expected), "{text}");
+        }
+    }
+}

@@ -1,0 +1,472 @@
+//! One message on its way to one server: MAIL, RCPT and DATA or BDAT, and who was accepted.
+
+use std::collections::VecDeque;
+use std::fmt::Write as _;
+
+use bytes::Bytes;
+use convoy_message::address::{Address, ReversePath};
+use convoy_message::esmtp_params::{BodyType, Notify, Ret};
+
+use super::body::BodyWriter;
+use super::extension::Extensions;
+use super::failure::{Failure, Lack, Phase, Verdict};
+use super::options::Profile;
+use super::reply_parser::Answer;
+use crate::xtext;
+
+/// Room for a command of usual length, and for the commands of a message to one recipient.
+const LINE_BYTES: usize = 128;
+const GROUP_BYTES: usize = 256;
+
+/// A message to send, with those of its recipients that go in this transaction.
+#[derive(Clone, Debug)]
+pub struct Transaction {
+    /// `MAIL FROM`.
+    pub sender: ReversePath,
+    /// `RCPT TO`; at least one.
+    pub recipients: Vec<Rcpt>,
+    /// Fields that go before those of the message, signatures for instance; may be empty.
+    pub head: Bytes,
+    /// The message with CRLF line ends, not dot-stuffed.
+    pub body: Bytes,
+    /// As the sender declared it.
+    pub body_type: BodyType,
+    /// The sender asked for SMTPUTF8.
+    pub smtputf8: bool,
+    /// `RET=`.
+    pub ret: Option<Ret>,
+    /// `ENVID=`, decoded.
+    pub envid: Option<String>,
+    /// REQUIRETLS: servers without it get nothing.
+    pub require_tls: bool,
+}
+
+/// One recipient of a transaction.
+#[derive(Clone, Debug)]
+pub struct Rcpt {
+    /// The forward path.
+    pub address: Address,
+    /// `NOTIFY=`.
+    pub notify: Notify,
+    /// `ORCPT=`, decoded, address type included.
+    pub orcpt: Option<String>,
+}
+
+impl Transaction {
+    fn size_bytes(&self) -> usize {
+        self.head.len() + self.body.len()
+    }
+
+    fn is_ascii(&self) -> bool {
+        self.head.is_ascii() && self.body.is_ascii()
+    }
+
+    /// Writes international domains as servers without SMTPUTF8 know them.
+    fn use_a_labels(&mut self) {
+        let sender = match &mut self.sender {
+            ReversePath::Address(address) => Some(address),
+            ReversePath::Null => None,
+        };
+        let recipients = self.recipients.iter_mut().map(|rcpt| &mut rcpt.address);
+        for address in recipients.chain(sender).filter(|address| !address.domain().is_ascii()) {
+            *address = address.with_a_labels();
+        }
+    }
+
+    /// Is there more than ASCII in its header? The head may hold all of that, and the blank line.
+    fn has_8bit_header(&self) -> bool {
+        let Self { head, body, .. } = self;
+        match header_end(head) {
+            Some(end) => !head[..end].is_ascii(),
+            None => {
+                let end = header_end(body).unwrap_or(body.len());
+                !(head.is_ascii() && body[..end].is_ascii())
+            }
+        }
+    }
+}
+
+/// Where the blank line begins, or the line end before it.
+fn header_end(text: &[u8]) -> Option<usize> {
+    if text.starts_with(b"\r\n") { Some(0) } else { memchr::memmem::find(text, b"\r\n\r\n") }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Reset,
+    Mail,
+    Rcpt(usize),
+    Data,
+    /// The end of a message that no recipient was accepted for.
+    EmptyEnd,
+}
+
+impl Step {
+    const fn phase(self) -> Phase {
+        match self {
+            Self::Reset => Phase::Reset,
+            Self::Mail => Phase::Mail,
+            Self::Rcpt(_) => Phase::Rcpt,
+            Self::Data => Phase::Data,
+            Self::EmptyEnd => Phase::End,
+        }
+    }
+}
+
+/// What to do after an answer.
+#[derive(Debug)]
+pub(super) enum Next {
+    /// More answers are to come.
+    Wait,
+    /// Send the next commands.
+    Send,
+    /// Send the message.
+    Body,
+    /// Send the end of a message that has no recipients.
+    EmptyEnd,
+    /// The transaction is over.
+    Done {
+        /// The server still has a transaction open.
+        needs_reset: bool,
+    },
+    /// The session cannot go on.
+    Failed(Failure),
+}
+
+/// Where a recipient stands.
+#[derive(Debug)]
+enum Standing {
+    Open,
+    /// RCPT was accepted.
+    Taken,
+    Decided(Verdict),
+}
+
+/// A transaction that is going on.
+#[derive(Debug)]
+pub(super) struct Course {
+    transaction: Transaction,
+    standings: Vec<Standing>,
+    mail: String,
+    dsn: bool,
+    by_bdat: bool,
+    pipelined: bool,
+    unsent: VecDeque<Step>,
+    awaited: VecDeque<Step>,
+    mail_refusal: Option<Answer>,
+}
+
+impl Course {
+    /// Decides what can be decided without sending, and the order of the rest.
+    pub(super) fn plan(
+        mut transaction: Transaction,
+        extensions: &Extensions,
+        profile: &Profile,
+        needs_reset: bool,
+    ) -> Self {
+        if !extensions.smtputf8 {
+            transaction.use_a_labels();
+        }
+        let standings: Vec<_> = (0..transaction.recipients.len())
+            .map(|i| match lack(&transaction, i, extensions) {
+                Some(lack) => Standing::Decided(Verdict::Lacks(lack)),
+                None => Standing::Open,
+            })
+            .collect();
+        let by_bdat = extensions.chunking && !profile.ignore_chunking;
+        let open = (0..standings.len()).filter(|i| matches!(standings[*i], Standing::Open));
+        let mut unsent: VecDeque<_> = open.map(Step::Rcpt).collect();
+        if !unsent.is_empty() {
+            unsent.push_front(Step::Mail);
+            if needs_reset {
+                unsent.push_front(Step::Reset);
+            }
+            if !by_bdat {
+                unsent.push_back(Step::Data);
+            }
+        }
+        let dsn = extensions.dsn && !profile.ignore_dsn;
+        Self {
+            mail: mail_command(&transaction, extensions, profile, dsn),
+            dsn,
+            by_bdat,
+            pipelined: extensions.pipelining && !profile.ignore_pipelining,
+            standings,
+            unsent,
+            awaited: VecDeque::new(),
+            mail_refusal: None,
+            transaction,
+        }
+    }
+
+    /// Nothing has to be sent at all.
+    pub(super) fn is_decided(&self) -> bool {
+        self.unsent.is_empty() && self.awaited.is_empty()
+    }
+
+    /// May commands go out in groups?
+    pub(super) const fn is_pipelined(&self) -> bool {
+        self.pipelined
+    }
+
+    /// The lines of the commands that may go out now, in one group (RFC 2920).
+    pub(super) fn commands(&mut self) -> String {
+        let mut group = String::with_capacity(GROUP_BYTES);
+        while let Some(step) = self.unsent.pop_front() {
+            let start = group.len();
+            self.put_command(&mut group, step);
+            debug_assert!(
+                !group[start..].contains(['\r', '\n']),
+                "addresses are checked when they are made"
+            );
+            group.push_str("\r\n");
+            self.awaited.push_back(step);
+            if !self.pipelined {
+                break;
+            }
+        }
+        group
+    }
+
+    fn put_command(&self, group: &mut String, step: Step) {
+        match step {
+            Step::Reset => group.push_str("RSET"),
+            Step::Mail => group.push_str(&self.mail),
+            Step::Rcpt(i) => put_rcpt(group, &self.transaction.recipients[i], self.dsn),
+            Step::Data | Step::EmptyEnd => group.push_str("DATA"),
+        }
+    }
+
+    /// What the next answer is for.
+    pub(super) fn phase(&self) -> Phase {
+        self.awaited.front().map_or(Phase::End, |step| step.phase())
+    }
+
+    pub(super) fn answered(&mut self, answer: Answer) -> Next {
+        let Some(step) = self.awaited.pop_front() else {
+            return Next::Failed(Failure::Unexpected { phase: Phase::Idle, answer });
+        };
+        let good = if step == Step::Data { answer.code == 354 } else { answer.is_positive() };
+        let refused = answer.is_transient() || answer.is_permanent();
+        let makes_sense = good || (refused && step != Step::Reset);
+        if !makes_sense {
+            return Next::Failed(Failure::Unexpected { phase: step.phase(), answer });
+        }
+        match step {
+            Step::Reset => {}
+            Step::Mail => self.mail_refusal = refused.then_some(answer),
+            Step::Rcpt(i) => self.rcpt_answered(i, refused, answer),
+            Step::Data if good => return self.data_accepted(),
+            Step::Data => self
+                .decide_taken(|| Verdict::Refused { phase: Phase::Data, answer: answer.clone() }),
+            Step::EmptyEnd => return Next::Done { needs_reset: false },
+        }
+        self.next()
+    }
+
+    fn rcpt_answered(&mut self, i: usize, refused: bool, answer: Answer) {
+        // After a refused MAIL, what is said about recipients that were sent in the same group is
+        // only about the order of commands.
+        if self.mail_refusal.is_some() {
+            return;
+        }
+        self.standings[i] = if refused {
+            Standing::Decided(Verdict::Refused { phase: Phase::Rcpt, answer })
+        } else {
+            Standing::Taken
+        };
+    }
+
+    fn data_accepted(&mut self) -> Next {
+        if self.anyone_taken() {
+            return Next::Body;
+        }
+        // RFC 2920 3.1: the server waits for a message although nobody is to receive it.
+        self.awaited.push_back(Step::EmptyEnd);
+        Next::EmptyEnd
+    }
+
+    fn next(&self) -> Next {
+        if !self.awaited.is_empty() {
+            return Next::Wait;
+        }
+        if self.mail_refusal.is_some() {
+            return Next::Done { needs_reset: false };
+        }
+        let rcpt_to_come = self.unsent.iter().any(|s| matches!(s, Step::Mail | Step::Rcpt(_)));
+        match (rcpt_to_come, self.anyone_taken(), self.unsent.is_empty()) {
+            (true, _, _) | (false, true, false) => Next::Send,
+            (false, false, _) => Next::Done { needs_reset: true },
+            (false, true, true) => Next::Body,
+        }
+    }
+
+    fn anyone_taken(&self) -> bool {
+        self.standings.iter().any(|s| matches!(s, Standing::Taken))
+    }
+
+    fn decide_taken(&mut self, verdict: impl Fn() -> Verdict) {
+        for standing in &mut self.standings {
+            if matches!(standing, Standing::Taken) {
+                *standing = Standing::Decided(verdict());
+            }
+        }
+    }
+
+    /// The command that goes before the message, and the message.
+    pub(super) fn body(&self) -> (Option<String>, BodyWriter) {
+        let Transaction { head, body, .. } = &self.transaction;
+        let (head, body) = (head.clone(), body.clone());
+        if self.by_bdat {
+            let command = format!("BDAT {} LAST", self.transaction.size_bytes());
+            (Some(command), BodyWriter::plain(head, body))
+        } else {
+            (None, BodyWriter::dotted(head, body))
+        }
+    }
+
+    /// True when the message ends by its size and not by a dot.
+    pub(super) const fn is_by_bdat(&self) -> bool {
+        self.by_bdat
+    }
+
+    /// The answer to the message itself decides for all that were accepted.
+    pub(super) fn ended(mut self, answer: &Answer) -> Vec<Verdict> {
+        self.decide_taken(|| {
+            let answer = answer.clone();
+            if answer.is_positive() {
+                Verdict::Accepted(answer)
+            } else {
+                Verdict::Refused { phase: Phase::End, answer }
+            }
+        });
+        self.verdicts()
+    }
+
+    /// The verdicts of a transaction that the server ended by refusing.
+    pub(super) fn verdicts(self) -> Vec<Verdict> {
+        let refusal = self.mail_refusal;
+        let undecided = || Failure::Closed { phase: Phase::Rcpt, cause: "undecided".to_owned() };
+        let decide = |standing| match (standing, &refusal) {
+            (Standing::Decided(verdict), _) => verdict,
+            (Standing::Open | Standing::Taken, Some(answer)) => {
+                Verdict::Refused { phase: Phase::Mail, answer: answer.clone() }
+            }
+            (Standing::Open | Standing::Taken, None) => Verdict::Broken(undecided()),
+        };
+        self.standings.into_iter().map(decide).collect()
+    }
+
+    /// The verdicts when the session fails in the middle.
+    pub(super) fn broken(mut self, failure: &Failure) -> Vec<Verdict> {
+        let in_envelope = |phase: &Phase| matches!(phase, Phase::Mail | Phase::Rcpt | Phase::Data);
+        if matches!(failure, Failure::Unexpected { phase, .. } if in_envelope(phase)) {
+            self.forget_refusals();
+        }
+        if self.mail_refusal.is_none() {
+            for standing in &mut self.standings {
+                if !matches!(standing, Standing::Decided(_)) {
+                    *standing = Standing::Decided(Verdict::Broken(failure.clone()));
+                }
+            }
+        }
+        self.verdicts()
+    }
+
+    /// An answer is out of place: those before it may have been about the message before, or about other
+    /// recipients.
+    fn forget_refusals(&mut self) {
+        self.mail_refusal = None;
+        for standing in &mut self.standings {
+            if matches!(standing, Standing::Decided(Verdict::Refused { .. })) {
+                *standing = Standing::Open;
+            }
+        }
+    }
+}
+
+/// What the server lacks for this recipient.
+fn lack(transaction: &Transaction, number: usize, extensions: &Extensions) -> Option<Lack> {
+    if transaction.require_tls && !extensions.require_tls {
+        return Some(Lack::RequireTls);
+    }
+    let size_bytes = transaction.size_bytes() as u64;
+    if let Some(limit_bytes) = extensions.size.filter(|limit| *limit > 0 && size_bytes > *limit) {
+        return Some(Lack::Size { limit_bytes });
+    }
+    let ascii = transaction.sender.is_ascii()
+        && transaction.recipients[number].address.is_ascii()
+        && !(transaction.smtputf8 && transaction.has_8bit_header());
+    (!ascii && !extensions.smtputf8).then_some(Lack::SmtpUtf8)
+}
+
+fn mail_command(
+    transaction: &Transaction,
+    extensions: &Extensions,
+    profile: &Profile,
+    dsn: bool,
+) -> String {
+    let mut line = String::with_capacity(LINE_BYTES);
+    put_path(&mut line, "MAIL FROM:", &transaction.sender.standard());
+    if extensions.size.is_some() {
+        put(&mut line, format_args!(" SIZE={}", transaction.size_bytes()));
+    }
+    // Servers without 8BITMIME, such as those of qq.com, get 8-bit text as well, and can read it. RFC 6152
+    // wants such mail returned, or converted, which breaks signatures that it came with.
+    let eight_bit = extensions.eight_bit && !profile.ignore_eight_bit;
+    let declared = match transaction.body_type {
+        BodyType::EightBitMime => true,
+        BodyType::SevenBit => !transaction.is_ascii(),
+    };
+    if eight_bit && declared {
+        line.push_str(" BODY=8BITMIME");
+    }
+    let wanted = transaction.smtputf8
+        || !transaction.sender.is_ascii()
+        || transaction.recipients.iter().any(|rcpt| !rcpt.address.is_ascii());
+    if extensions.smtputf8 && wanted {
+        line.push_str(" SMTPUTF8");
+    }
+    match transaction.ret.filter(|_| dsn) {
+        Some(Ret::Full) => line.push_str(" RET=FULL"),
+        Some(Ret::Headers) => line.push_str(" RET=HDRS"),
+        None => {}
+    }
+    if transaction.require_tls && extensions.require_tls {
+        line.push_str(" REQUIRETLS");
+    }
+    if let Some(envid) = transaction.envid.as_deref().filter(|id| dsn && !id.is_empty()) {
+        put(&mut line, format_args!(" ENVID={}", xtext::encode(envid)));
+    }
+    line
+}
+
+fn put_rcpt(line: &mut String, rcpt: &Rcpt, dsn: bool) {
+    put_path(line, "RCPT TO:", &rcpt.address.standard());
+    if !dsn {
+        return;
+    }
+    match rcpt.notify {
+        Notify::Unspecified => {}
+        Notify::Never => line.push_str(" NOTIFY=NEVER"),
+        Notify::On { success, failure, delay } => {
+            let words = [(success, "SUCCESS"), (failure, "FAILURE"), (delay, "DELAY")];
+            let words: Vec<_> = words.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
+            put(line, format_args!(" NOTIFY={}", words.join(",")));
+        }
+    }
+    if let Some((kind, address)) = rcpt.orcpt.as_deref().and_then(|orcpt| orcpt.split_once(';')) {
+        put(line, format_args!(" ORCPT={kind};{}", xtext::encode(address)));
+    }
+}
+
+fn put_path(line: &mut String, verb: &str, path: &str) {
+    line.push_str(verb);
+    line.push('<');
+    line.push_str(path);
+    line.push('>');
+}
+
+fn put(line: &mut String, text: std::fmt::Arguments<'_>) {
+    line.write_fmt(text).expect("writing to a string cannot fail");
+}

@@ -1,0 +1,238 @@
+//! A merge that has come to its end, and the messages that it stands for.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use convoy_config::settings::SourceSettings;
+use convoy_message::address::{Address, AddressError, ReversePath, unquoted};
+use memchr::memmem;
+
+use super::template::{Piece, Pieces};
+use super::variables::Variables;
+use crate::command::{MailFrom, RcptTo};
+use crate::server::{Choices, Greeting, HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES, Tls};
+
+/// Memory that a recipient takes besides its addresses and variables.
+const RECIPIENT_BYTES: usize = 256;
+
+/// One recipient, who gets a message of its own.
+#[derive(Clone, Debug)]
+pub struct Personal {
+    /// The recipient.
+    pub rcpt: RcptTo,
+    /// Who sends the message.
+    pub sender: ReversePath,
+    /// What the text says to this recipient.
+    pub variables: Variables,
+}
+
+impl Personal {
+    /// The sender is that of `*from`, else the merge's, under `VERP` with the recipient in it.
+    ///
+    /// # Errors
+    ///
+    /// When the return path that names the recipient is no address.
+    pub fn new(
+        mail: &MailFrom,
+        verp: bool,
+        rcpt: RcptTo,
+        variables: Variables,
+    ) -> Result<Self, AddressError> {
+        let sender = match (variables.sender(), &mail.path) {
+            (Some(own), _) => own.clone(),
+            (None, ReversePath::Address(sender)) if verp && !rcpt.address.is_malformed() => {
+                ReversePath::Address(return_path(sender, &rcpt.address)?)
+            }
+            (None, path) => path.clone(),
+        };
+        Ok(Self { rcpt, sender, variables })
+    }
+
+    /// Memory in use.
+    pub(crate) fn held_bytes(&self) -> usize {
+        let address = &self.rcpt.address;
+        let own = RECIPIENT_BYTES + 2 * (address.local().len() + address.domain().len());
+        own + self.variables.held_bytes()
+    }
+}
+
+/// `news@b.example` for `ann@c.example`: `news-ann=c.example@b.example`.
+pub(super) fn return_path(sender: &Address, recipient: &Address) -> Result<Address, AddressError> {
+    let [from, to] = [sender, recipient].map(|address| unquoted(address.local()));
+    Address::parse(&format!("{from}-{to}={}@{}", recipient.domain(), sender.domain()))
+}
+
+/// What texts are made with, besides what the client has sent.
+#[derive(Clone, Debug)]
+pub struct Terms {
+    /// The value of `*date`.
+    pub date: String,
+    /// `mailmerge-expands-undefined-variables`: a name that nobody has given a value is left out;
+    /// else it stays as written.
+    pub expands_undefined: bool,
+}
+
+/// A merge that has been received completely.
+#[derive(Debug)]
+pub struct Batch {
+    /// How the client introduced itself.
+    pub greeting: Greeting,
+    /// Settings that held for the transaction.
+    pub settings: Arc<SourceSettings>,
+    /// The encryption under which it came.
+    pub tls: Option<Tls>,
+    /// Who sent it, after AUTH.
+    pub user: Option<String>,
+    /// Sender and parameters.
+    pub mail: MailFrom,
+    /// At least one.
+    pub recipients: Vec<Personal>,
+    /// By number: text with CRLF line ends, not stuffed.
+    pub parts: BTreeMap<u16, Bytes>,
+    /// Names in brackets give way to values. The text of what was no merge is sent as it stands.
+    pub has_names: bool,
+}
+
+impl Batch {
+    /// A part that somebody is to get and that has not come.
+    #[must_use]
+    pub fn missing_part(&self) -> Option<u16> {
+        let chosen = self.recipients.iter().flat_map(|one| one.variables.parts());
+        chosen.cloned().flatten().find(|number| !self.parts.contains_key(number))
+    }
+
+    /// Memory in use.
+    pub(crate) fn held_bytes(&self) -> usize {
+        let recipients = self.recipients.iter().map(Personal::held_bytes);
+        let parts = self.parts.values().map(Bytes::len);
+        recipients.chain(parts).sum()
+    }
+
+    /// Bytes of a recipient's text.
+    #[must_use]
+    pub fn text_bytes(&self, personal: &Personal, terms: &Terms) -> u64 {
+        let mut bytes = 0;
+        for part in self.parts_for(personal) {
+            self.expand(part, personal, terms, &mut |piece| bytes += piece.len() as u64);
+        }
+        bytes
+    }
+
+    /// A recipient's message. `text_bytes` says how much room to make.
+    #[must_use]
+    pub fn message(&self, personal: &Personal, terms: &Terms, text_bytes: u64) -> Incoming {
+        let mut body = self.headroom(text_bytes);
+        for part in self.parts_for(personal) {
+            self.expand(part, personal, terms, &mut |piece| body.extend_from_slice(piece));
+        }
+        self.incoming(personal, body)
+    }
+
+    /// The same message as far as its header section goes.
+    #[must_use]
+    pub fn header(&self, personal: &Personal, terms: &Terms) -> Incoming {
+        let mut body = self.headroom(0);
+        for part in self.parts_for(personal) {
+            let end = header_end(part);
+            // A longer header is refused, and what is none need not be copied for each recipient.
+            let text = &part[..end.unwrap_or(part.len()).min(2 * MAX_HEADER_BYTES)];
+            self.expand(text, personal, terms, &mut |piece| body.extend_from_slice(piece));
+            if end.is_some() {
+                break;
+            }
+        }
+        self.incoming(personal, body)
+    }
+
+    fn headroom(&self, text_bytes: u64) -> BytesMut {
+        let text_bytes = usize::try_from(text_bytes).unwrap_or_default();
+        let mut body = BytesMut::with_capacity(HEADROOM_BYTES + text_bytes);
+        body.resize(HEADROOM_BYTES, 0);
+        body
+    }
+
+    fn incoming(&self, personal: &Personal, body: BytesMut) -> Incoming {
+        let given = |name| personal.variables.get(name).filter(|value| !value.is_empty());
+        let given = |name| given(name).map(str::to_owned);
+        // Where the return path names the recipient, the sender without it.
+        let sender = personal.variables.sender().is_none() && personal.sender != self.mail.path;
+        let sender = sender.then(|| self.mail.path.clone());
+        Incoming {
+            greeting: self.greeting.clone(),
+            settings: Arc::clone(&self.settings),
+            tls: self.tls.clone(),
+            user: self.user.clone(),
+            mail: MailFrom { path: personal.sender.clone(), ..self.mail.clone() },
+            recipients: vec![personal.rcpt.clone()],
+            choices: Choices {
+                vmta: given("*vmta"),
+                job: given("*jobid"),
+                envid: given("*envid"),
+                schedule: given("*schedule"),
+                sender,
+                is_copy: false,
+            },
+            body,
+        }
+    }
+
+    /// The parts that a recipient gets, in the order of `*parts`, else by number.
+    fn parts_for<'a>(&'a self, personal: &'a Personal) -> impl Iterator<Item = &'a [u8]> {
+        let chosen = personal.variables.parts();
+        let all = chosen.is_empty().then(|| self.parts.values());
+        let chosen = chosen.iter().cloned().flatten().filter_map(|number| self.parts.get(&number));
+        all.into_iter().flatten().chain(chosen).map(|part| &part[..])
+    }
+
+    /// Values are put as they are: what looks like a name within them is none.
+    fn expand(&self, text: &[u8], personal: &Personal, terms: &Terms, put: &mut impl FnMut(&[u8])) {
+        if !self.has_names {
+            return put(text);
+        }
+        for piece in Pieces(text) {
+            match piece {
+                Piece::Text(text) => put(text),
+                Piece::Variable(name) => match self.value(name, personal, terms) {
+                    Some(value) => put(value.as_bytes()),
+                    None if terms.expands_undefined => {}
+                    None => [b"[", name.as_bytes(), b"]"].into_iter().for_each(&mut *put),
+                },
+            }
+        }
+    }
+
+    fn value<'a>(
+        &'a self,
+        name: &str,
+        personal: &'a Personal,
+        terms: &'a Terms,
+    ) -> Option<Cow<'a, str>> {
+        let name = name.to_ascii_lowercase();
+        match (name.as_str(), personal.variables.get(&name)) {
+            ("*to", _) => Some(personal.rcpt.address.to_string().into()),
+            ("*from", _) => Some(personal.sender.to_string().into()),
+            ("*date", _) => Some(terms.date.as_str().into()),
+            (_, Some(value)) => Some(value.into()),
+            ("*envid", None) => Some(self.mail.envid.as_deref().unwrap_or_default().into()),
+            ("*priority", None) => Some("50".into()),
+            (
+                "*vmta" | "*jobid" | "*parts" | "*schedule" | "*subaccountid" | "*custommessageid",
+                None,
+            ) => Some("".into()),
+            (_, None) => None,
+        }
+    }
+}
+
+/// Where the blank line behind the header ends, if it is in this part. Each part ends a line.
+fn header_end(part: &[u8]) -> Option<usize> {
+    if part.starts_with(b"\r\n") {
+        return Some(2);
+    }
+    memmem::find(part, b"\r\n\r\n").map(|at| at + 4)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,119 @@
+//! What recipients of a merge get.
+
+use convoy_config::settings::Config;
+
+use super::*;
+use crate::command::Command;
+use crate::merge::MergeCommand;
+
+fn mail(line: &str) -> MailFrom {
+    match MergeCommand::parse(line.as_bytes()) {
+        Some(Ok(MergeCommand::Begin(mail))) => mail,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn rcpt(address: &str) -> RcptTo {
+    match Command::parse(format!("RCPT TO:<{address}>").as_bytes()) {
+        Ok(Command::Rcpt(rcpt)) => rcpt,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// A merge to Ann with these variables.
+fn batch(begin: &str, variables: &str, parts: &[(u16, &str)]) -> Batch {
+    let mail = mail(begin);
+    let variables = match variables {
+        "" => Variables::default(),
+        text => Variables::parse(text).unwrap(),
+    };
+    let ann = Personal::new(&mail, mail.verp, rcpt("ann@c.example"), variables).unwrap();
+    let config = Config::from_text("host-name mx.example\n").unwrap();
+    let part = |(number, text): &(u16, &str)| (*number, Bytes::copy_from_slice(text.as_bytes()));
+    Batch {
+        greeting: Greeting { name: "client.example".to_owned(), esmtp: true },
+        settings: config.source([192, 0, 2, 1].into(), None, None),
+        tls: None,
+        user: None,
+        mail,
+        recipients: vec![ann],
+        parts: parts.iter().map(part).collect(),
+        has_names: true,
+    }
+}
+
+fn terms(expands_undefined: bool) -> Terms {
+    Terms { date: "Thu, 1 Jan 1970 00:00:00 +0000".to_owned(), expands_undefined }
+}
+
+const BEGIN: &str = "XMRG FROM:<news@b.example> ENVID=e1";
+
+#[test]
+fn names_become_values_once() {
+    let check = |variables: &str, text: &str, expected: &str| {
+        let batch = batch(BEGIN, variables, &[(1, text)]);
+        let (ann, terms) = (&batch.recipients[0], terms(true));
+        let bytes = batch.text_bytes(ann, &terms);
+        let body = batch.message(ann, &terms, bytes).body;
+        assert_eq!(String::from_utf8_lossy(&body[HEADROOM_BYTES..]), expected);
+        assert_eq!(bytes, expected.len() as u64, "{text:?}");
+    };
+    check("Name=Ann", "Dear [NAME][what]!", "Dear Ann!");
+    check("a=[b] b=x", "[a] [[]b]", "[b] [b]");
+    check("", "[*to] [*from] [*envid] [*priority]", "ann@c.example news@b.example e1 50");
+    check("", "[*date]|[*jobid]|[*what]|", "Thu, 1 Jan 1970 00:00:00 +0000|||");
+    check("*envid=e2 *jobid=j *from=<>", "[*envid][*jobid][*from]", "e2j");
+}
+
+#[test]
+fn undefined_names_may_stay() {
+    let batch = batch(BEGIN, "a=1", &[(1, "[a] [Endif] [*vmta]")]);
+    let (ann, terms) = (&batch.recipients[0], terms(false));
+    let body = batch.message(ann, &terms, 0).body;
+    assert_eq!(&body[HEADROOM_BYTES..], b"1 [Endif] ");
+    assert_eq!(batch.text_bytes(ann, &terms), 10);
+}
+
+#[test]
+fn recipients_get_the_parts_that_they_chose() {
+    let parts = [(1, "A: [x]\r\n"), (2, "\r\ntwo\r\n"), (3, "B: b\r\n\r\nthree\r\n")];
+    let check = |variables: &str, whole: &str, header: &str| {
+        let batch = batch(BEGIN, variables, &parts);
+        let (ann, terms) = (&batch.recipients[0], terms(true));
+        let text = |incoming: Incoming| incoming.body[HEADROOM_BYTES..].to_vec();
+        assert_eq!(text(batch.message(ann, &terms, 0)), whole.as_bytes());
+        assert_eq!(text(batch.header(ann, &terms)), header.as_bytes());
+        assert_eq!(batch.missing_part(), None);
+    };
+    check("x=1", "A: 1\r\n\r\ntwo\r\nB: b\r\n\r\nthree\r\n", "A: 1\r\n\r\n");
+    check("*parts=1,3,2", "A: \r\nB: b\r\n\r\nthree\r\n\r\ntwo\r\n", "A: \r\nB: b\r\n\r\n");
+    check("*parts=1", "A: \r\n", "A: \r\n");
+    assert_eq!(batch(BEGIN, "*parts=1-4", &parts).missing_part(), Some(4));
+}
+
+#[test]
+fn the_envelope_is_that_of_the_recipient() {
+    let check = |begin: &str, variables: &str, sender: &str| {
+        let batch = batch(begin, variables, &[(1, "x\r\n")]);
+        let incoming = batch.header(&batch.recipients[0], &terms(true));
+        assert_eq!(incoming.mail.path.to_string(), sender);
+        assert_eq!(incoming.recipients, [rcpt("ann@c.example")]);
+        incoming.choices
+    };
+    assert_eq!(check(BEGIN, "", "news@b.example"), Choices::default());
+    let verp = "XMRG FROM:<news@b.example> VERP";
+    let choices = check(verp, "", "news-ann=c.example@b.example");
+    assert_eq!(choices.sender.unwrap().to_string(), "news@b.example");
+    check(verp, "*from=own@b.example", "own@b.example");
+    check("XMRG FROM:<> VERP", "", "");
+    let choices = check(BEGIN, "*vmta=v *jobid=j *envid=", "news@b.example");
+    let expected = Choices { vmta: Some("v".into()), job: Some("j".into()), ..Choices::default() };
+    assert_eq!(choices, expected);
+}
+
+#[test]
+fn a_return_path_that_would_be_too_long_is_none() {
+    let mail = mail("XMRG FROM:<news@b.example> VERP");
+    let long = rcpt(&format!("{}@c.example", "x".repeat(240)));
+    assert!(Personal::new(&mail, mail.verp, long, Variables::default()).is_err());
+}

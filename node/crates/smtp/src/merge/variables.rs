@@ -1,0 +1,267 @@
+//! What `XDFN` says about a recipient.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use convoy_message::address::ReversePath;
+
+use super::template;
+use crate::command::CommandError;
+
+/// Memory that the variables of one recipient may take.
+const MAX_BYTES: usize = 64 * 1024;
+/// Memory that a variable takes besides its text.
+const VARIABLE_BYTES: usize = 96;
+/// Characters of names and ids that the envelope keeps.
+const MAX_ID_CHARS: usize = 255;
+/// Bytes of a `*schedule`.
+const MAX_SCHEDULE_BYTES: usize = 8 * 1024;
+/// The highest number of a part; also how many a message is made of at most.
+pub(super) const MAX_PARTS: u16 = 1000;
+
+const USAGE: CommandError = CommandError::Usage("syntax: XDFN name=value name=\"long value\" ...");
+const BAD_PARTS: CommandError = CommandError::Usage("*parts is a list like 1,3 or 1-3");
+
+/// The variables of one recipient.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Variables {
+    /// By name in lower case.
+    values: BTreeMap<String, String>,
+    held_bytes: usize,
+    /// `*from`.
+    sender: Option<ReversePath>,
+    /// `*parts`, in the order of the message; empty means all.
+    parts: Vec<RangeInclusive<u16>>,
+}
+
+impl Variables {
+    /// Reads `name=value`, separated by blanks. A value with blanks stands in double quotes, in
+    /// which `""` and `\"` mean a quote.
+    pub(super) fn parse(text: &str) -> Result<Self, CommandError> {
+        let mut variables = Self::default();
+        let mut rest = text.trim_start_matches(' ');
+        if rest.is_empty() {
+            return Err(USAGE);
+        }
+        while !rest.is_empty() {
+            let (name, after) = rest.split_once('=').ok_or(USAGE)?;
+            if !template::is_name(name) {
+                return Err(CommandError::Usage("bad name of a variable"));
+            }
+            let (value, after) = leading_value(after).ok_or(USAGE)?;
+            variables.set(name.to_ascii_lowercase(), value)?;
+            rest = after.trim_start_matches(' ');
+        }
+        Ok(variables)
+    }
+
+    /// Those of a recipient who was not named by `XDFN`; names are in lower case.
+    ///
+    /// # Errors
+    ///
+    /// When a reserved name cannot have its value, or all together take too much memory.
+    pub fn of<'a>(
+        given: impl IntoIterator<Item = (&'a str, String)>,
+    ) -> Result<Self, CommandError> {
+        let mut variables = Self::default();
+        for (name, value) in given {
+            variables.set(name.to_owned(), value)?;
+        }
+        let too_long = CommandError::Usage("a recipient has too much text of its own");
+        if variables.held_bytes > MAX_BYTES { Err(too_long) } else { Ok(variables) }
+    }
+
+    fn set(&mut self, name: String, value: String) -> Result<(), CommandError> {
+        match name.as_str() {
+            "*from" => {
+                self.sender = Some(ReversePath::parse(&value).map_err(CommandError::Sender)?);
+            }
+            "*parts" => self.parts = selection(&value).ok_or(BAD_PARTS)?,
+            "*priority" => {
+                let number = value.parse().ok().filter(|number| (1..=100_u8).contains(number));
+                number.ok_or(CommandError::Usage("*priority is a number from 1 to 100"))?;
+            }
+            "*vmta" | "*jobid" | "*envid" | "*subaccountid" | "*custommessageid"
+                if value.chars().count() <= MAX_ID_CHARS => {}
+            "*to" | "*date" => return Err(CommandError::Usage("*to and *date cannot be set")),
+            // Whether it can be read is found out before any message of the merge is stored.
+            "*schedule" if value.len() <= MAX_SCHEDULE_BYTES => {}
+            reserved if reserved.starts_with('*') => {
+                return Err(CommandError::Usage("reserved variable unknown or too long"));
+            }
+            _ => {}
+        }
+        self.insert(name, value);
+        Ok(())
+    }
+
+    fn insert(&mut self, name: String, value: String) {
+        let (name_bytes, value_bytes) = (name.len(), value.len());
+        self.held_bytes += value_bytes;
+        match self.values.insert(name, value) {
+            Some(earlier) => self.held_bytes -= earlier.len(),
+            None => self.held_bytes += name_bytes + VARIABLE_BYTES,
+        }
+    }
+
+    /// Takes what a further `XDFN` says; the last word on a name counts. False when that is too
+    /// much.
+    pub(crate) fn extend(&mut self, more: Self) -> bool {
+        let Self { values, held_bytes: _, sender, parts } = more;
+        self.sender = sender.or_else(|| self.sender.take());
+        if !parts.is_empty() {
+            self.parts = parts;
+        }
+        values.into_iter().for_each(|(name, value)| self.insert(name, value));
+        self.held_bytes <= MAX_BYTES
+    }
+
+    /// Memory in use.
+    pub(super) const fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
+    /// The value that was given for a name in lower case.
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(String::as_str)
+    }
+
+    /// All that was given, by name.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.values.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    pub(super) const fn sender(&self) -> Option<&ReversePath> {
+        self.sender.as_ref()
+    }
+
+    pub(super) fn parts(&self) -> &[RangeInclusive<u16>] {
+        &self.parts
+    }
+}
+
+/// The value that `text` begins with, and what follows it.
+fn leading_value(text: &str) -> Option<(String, &str)> {
+    let Some(mut rest) = text.strip_prefix('"') else {
+        let (value, after) = text.split_at(text.find(' ').unwrap_or(text.len()));
+        return Some((value.to_owned(), after));
+    };
+    let mut value = String::new();
+    loop {
+        let (before, after) = rest.split_once('"')?;
+        if let Some(before) = before.strip_suffix('\\') {
+            value.push_str(before);
+            rest = after;
+        } else {
+            value.push_str(before);
+            match after.strip_prefix('"') {
+                Some(more) => rest = more,
+                None => {
+                    return (after.is_empty() || after.starts_with(' ')).then_some((value, after));
+                }
+            }
+        }
+        value.push('"');
+    }
+}
+
+/// `1,3,2` or `1-3`, or both together.
+fn selection(text: &str) -> Option<Vec<RangeInclusive<u16>>> {
+    let number = |text: &str| {
+        let digits = text.trim().bytes().all(|byte| byte.is_ascii_digit());
+        let number = text.trim().parse().ok().filter(|_| digits)?;
+        (1..=MAX_PARTS).contains(&number).then_some(number)
+    };
+    let mut count = 0;
+    let ranges = text.split(',').map(|item| {
+        let (first, last) = item.split_once('-').unwrap_or((item, item));
+        let range = number(first)?..=number(last)?;
+        count += range.len();
+        (!range.is_empty() && count <= usize::from(MAX_PARTS)).then_some(range)
+    });
+    ranges.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_words_or_stand_in_quotes() {
+        fn check(text: &str, expected: &[(&str, &str)]) {
+            let variables = Variables::parse(text).unwrap();
+            let mut expected = expected.to_vec();
+            expected.sort_unstable();
+            assert_eq!(variables.iter().collect::<Vec<_>>(), expected, "{text:?}");
+        }
+        check("a=1", &[("a", "1")]);
+        check("  First=Ann  last_2=\"van Dyk\"", &[("first", "Ann"), ("last_2", "van Dyk")]);
+        check("a= b=\"\" c=x=y", &[("a", ""), ("b", ""), ("c", "x=y")]);
+        check(
+            r#"a="say ""hi""" b="or \"hi\" " c="C:\new""#,
+            &[("a", r#"say "hi""#), ("b", r#"or "hi" "#), ("c", r"C:\new")],
+        );
+        check("a=1 A=2", &[("a", "2")]);
+        check("*jobid=j7 *priority=100", &[("*jobid", "j7"), ("*priority", "100")]);
+    }
+
+    #[test]
+    fn what_cannot_be_read_or_kept_is_refused() {
+        let long = format!("*vmta={}", "x".repeat(256));
+        let spans = format!("*schedule={}", "x".repeat(MAX_SCHEDULE_BYTES + 1));
+        for text in [
+            "",
+            " ",
+            "a",
+            "=1",
+            "a =1",
+            "2a=1",
+            "a-b=1",
+            "a=\"x",
+            "a=\"x\"y",
+            "a=\"x\\\"",
+            "*to=a@b.c",
+            "*date=x",
+            "*what=x",
+            "*priority=0",
+            "*priority=101",
+            "*from=a@",
+            "*parts=",
+            "*parts=0",
+            "*parts=1,,2",
+            "*parts=3-1",
+            "*parts=+1",
+            "*parts=1001",
+            "*parts=1-1000,1",
+            &long,
+            &spans,
+        ] {
+            assert!(Variables::parse(text).is_err(), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn parts_are_numbers_and_ranges_in_the_order_given() {
+        let parts = |text: &str| -> Vec<u16> {
+            let variables = Variables::parse(&format!("*parts=\"{text}\"")).unwrap();
+            variables.parts().iter().cloned().flatten().collect()
+        };
+        assert_eq!(parts("1,3,2"), [1, 3, 2]);
+        assert_eq!(parts("1-3"), [1, 2, 3]);
+        assert_eq!(parts("4, 1-2"), [4, 1, 2]);
+    }
+
+    #[test]
+    fn a_further_line_adds_and_replaces_until_it_is_too_much() {
+        let mut variables = Variables::parse("a=1 *parts=1 *from=a@b.example").unwrap();
+        assert!(variables.extend(Variables::parse("A=2 b=3").unwrap()));
+        assert_eq!(variables.iter().count(), 4);
+        assert_eq!((variables.get("a"), variables.parts().len()), (Some("2"), 1));
+        assert!(variables.sender().is_some());
+        let before = variables.held_bytes();
+        assert!(variables.extend(Variables::parse("a=4").unwrap()));
+        assert_eq!(variables.held_bytes(), before, "a value that is replaced is gone");
+        let long = Variables::parse(&format!("c={}", "x".repeat(MAX_BYTES))).unwrap();
+        assert!(!variables.extend(long));
+    }
+}

@@ -1,0 +1,144 @@
+//! Return paths that name the recipient, for messages that are no merges (`VERP`, `verp-default`).
+
+use std::collections::BTreeMap;
+
+use convoy_message::address::ReversePath;
+
+use super::batch::{Batch, Personal, return_path};
+use super::variables::Variables;
+use crate::command::RcptTo;
+use crate::server::{HEADROOM_BYTES, Incoming};
+
+/// What a message is when its recipients have return paths of their own.
+#[derive(Debug)]
+pub enum Posting {
+    /// One message, as before or for its only recipient.
+    Whole(Box<Incoming>),
+    /// One for each recipient.
+    Each(Box<Batch>),
+}
+
+/// Puts recipients into return paths, where the client (`VERP`) or its source asks for that. The empty
+/// sender stays, and so does one that would get too long.
+#[must_use]
+pub fn with_return_paths(mut incoming: Box<Incoming>) -> Posting {
+    let is_asked = incoming.mail.verp || incoming.settings.verp_default;
+    let ReversePath::Address(sender) = &incoming.mail.path else { return Posting::Whole(incoming) };
+    if !is_asked {
+        return Posting::Whole(incoming);
+    }
+    match incoming.recipients.as_slice() {
+        // A copy of it has another return path, and is another message for that.
+        [only] if incoming.settings.bcc.is_none() => {
+            if let Ok(path) = return_path(sender, &only.address) {
+                let path = ReversePath::Address(path);
+                incoming.choices.sender = Some(std::mem::replace(&mut incoming.mail.path, path));
+            }
+            Posting::Whole(incoming)
+        }
+        _ => Posting::Each(Box::new(apart(*incoming))),
+    }
+}
+
+/// The same text for each recipient.
+fn apart(incoming: Incoming) -> Batch {
+    let Incoming { greeting, settings, tls, user, mail, recipients, choices: _, mut body } =
+        incoming;
+    let text = body.split_off(HEADROOM_BYTES).freeze();
+    let personal = |rcpt: RcptTo| {
+        let own = mail.path.address().and_then(|sender| return_path(sender, &rcpt.address).ok());
+        let sender = own.map_or_else(|| mail.path.clone(), ReversePath::Address);
+        Personal { rcpt, sender, variables: Variables::default() }
+    };
+    let recipients = recipients.into_iter().map(personal).collect();
+    let parts = BTreeMap::from([(1, text)]);
+    Batch { greeting, settings, tls, user, mail, recipients, parts, has_names: false }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use convoy_config::settings::Config;
+
+    use super::*;
+    use crate::command::Command;
+    use crate::merge::Terms;
+    use crate::server::{Choices, Greeting};
+
+    fn incoming(sender: &str, recipients: &[&str], text: &str) -> Box<Incoming> {
+        let config = Config::from_text("host-name mx.example\n").unwrap();
+        let command = format!("MAIL FROM:<{sender}> VERP");
+        let Ok(Command::Mail(mail)) = Command::parse(command.as_bytes()) else {
+            panic!("{sender}")
+        };
+        let rcpt = |to: &&str| match Command::parse(format!("RCPT TO:<{to}>").as_bytes()) {
+            Ok(Command::Rcpt(rcpt)) => rcpt,
+            other => panic!("{other:?}"),
+        };
+        let mut body = BytesMut::zeroed(HEADROOM_BYTES);
+        body.extend_from_slice(text.as_bytes());
+        Box::new(Incoming {
+            greeting: Greeting { name: "client.example".to_owned(), esmtp: true },
+            settings: config.source([192, 0, 2, 1].into(), None, None),
+            tls: None,
+            user: None,
+            mail,
+            recipients: recipients.iter().map(rcpt).collect(),
+            choices: Choices::default(),
+            body,
+        })
+    }
+
+    /// Sender, the sender without recipient, and recipients of a message.
+    fn envelope(incoming: &Incoming) -> (String, Option<String>, Vec<String>) {
+        let recipients = incoming.recipients.iter().map(|rcpt| rcpt.address.to_string()).collect();
+        let before = incoming.choices.sender.as_ref().map(ToString::to_string);
+        (incoming.mail.path.to_string(), before, recipients)
+    }
+
+    #[test]
+    fn an_only_recipient_is_put_into_the_return_path() {
+        let long = format!("{}@c.example", "x".repeat(240));
+        for (sender, recipient, path, before) in [
+            ("n@b.example", "ann@c.example", "n-ann=c.example@b.example", Some("n@b.example")),
+            ("n@b.example", "a..@c.example", "n-a..=c.example@b.example", Some("n@b.example")),
+            ("n@b.example", "\"a..\"@c.example", "n-a..=c.example@b.example", Some("n@b.example")),
+            ("", "ann@c.example", "", None),
+            ("n@b.example", &long, "n@b.example", None),
+        ] {
+            let Posting::Whole(whole) = with_return_paths(incoming(sender, &[recipient], "x\r\n"))
+            else {
+                panic!("{recipient} is apart")
+            };
+            let expected = (path.to_owned(), before.map(str::to_owned), vec![recipient.to_owned()]);
+            assert_eq!(envelope(&whole), expected);
+        }
+    }
+
+    #[test]
+    fn several_recipients_get_the_same_text_apart() {
+        let text = "Subject: [*to]\r\n\r\n[x] [[] [*from]\r\n";
+        let whole = incoming("n@b.example", &["ann@c.example", "bob@d.example"], text);
+        let Posting::Each(batch) = with_return_paths(whole) else { panic!("it is whole") };
+        let terms = Terms { date: String::new(), expands_undefined: true };
+        let messages = batch.recipients.iter().map(|one| {
+            let bytes = batch.text_bytes(one, &terms);
+            let message = batch.message(one, &terms, bytes);
+            assert_eq!(&message.body[HEADROOM_BYTES..], text.as_bytes());
+            assert_eq!(bytes, text.len() as u64);
+            envelope(&message)
+        });
+        let expected = |path: &str, to: &str| {
+            (path.to_owned(), Some("n@b.example".to_owned()), vec![to.to_owned()])
+        };
+        assert_eq!(
+            messages.collect::<Vec<_>>(),
+            [
+                expected("n-ann=c.example@b.example", "ann@c.example"),
+                expected("n-bob=d.example@b.example", "bob@d.example"),
+            ]
+        );
+        let nobody = with_return_paths(incoming("", &["a@c.example", "b@c.example"], "x\r\n"));
+        assert!(matches!(nobody, Posting::Whole(_)), "there is nothing to put them into");
+    }
+}

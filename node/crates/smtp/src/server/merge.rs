@@ -1,0 +1,288 @@
+//! Mail merge: what its commands do in each state, and receiving the parts.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use convoy_base::clock::Instant;
+
+use super::action::{Action, Greeting};
+use super::buffer::HEADROOM_BYTES;
+use super::data_reader::{Body, DataReader, Fault};
+use super::state::{Dialogue, State, Transfer};
+use super::transfer::fault_reply;
+use super::{Server, limits};
+use crate::command::{MailFrom, RcptTo};
+use crate::merge::{Batch, MergeCommand, Personal, Variables};
+use crate::reply::Reply;
+
+/// A merge whose last part has not come.
+pub(super) struct Merge {
+    pub(super) greeting: Greeting,
+    mail: MailFrom,
+    verp: bool,
+    next: Next,
+    /// None when there was no memory for it.
+    content: Option<Content>,
+}
+
+/// What was said about the recipient that comes next.
+enum Next {
+    Defined(Variables),
+    /// Some of it was refused: without it, the recipient would get something else.
+    Refused,
+}
+
+#[derive(Default)]
+struct Content {
+    recipients: Vec<Personal>,
+    parts: BTreeMap<u16, Bytes>,
+    held_bytes: usize,
+}
+
+/// A part that is being received.
+pub(super) struct Part {
+    merge: Box<Merge>,
+    number: u16,
+    last: bool,
+    reader: DataReader,
+    pub(super) transfer: Transfer,
+}
+
+impl Server {
+    /// Does what a command asks. `more_follows` tells that the client has sent more already.
+    pub(super) fn obey_merge(
+        &mut self,
+        now: Instant,
+        dialogue: Dialogue,
+        command: MergeCommand,
+        more_follows: bool,
+    ) {
+        match command {
+            MergeCommand::Acknowledge(on) => {
+                self.session.silence.set(!on);
+                self.send_idle(Reply::new(250, 0, 0, "ok"));
+                self.await_command(now, dialogue);
+            }
+            MergeCommand::Begin(mail) => {
+                if let Some(greeting) = self.begin(now, dialogue, &mail) {
+                    let claim = self.claim(&greeting, &mail);
+                    let verp = mail.verp || self.settings().verp_default;
+                    let dialogue = Dialogue::Merging(Box::new(Merge::new(greeting, mail, verp)));
+                    self.open(now, claim, Reply::new(250, 1, 0, "XMRG ok"), dialogue);
+                }
+            }
+            MergeCommand::Define(variables) => self.define(now, dialogue, variables),
+            // The client has to wait for the answer, as after DATA.
+            MergeCommand::Part { .. } if more_follows => self.close_out_of_turn(),
+            MergeCommand::Part { number, last } => self.part(now, dialogue, number, last),
+        }
+    }
+
+    fn define(&mut self, now: Instant, dialogue: Dialogue, variables: Variables) {
+        let Dialogue::Merging(mut merge) = dialogue else {
+            return self.out_of_order(now, dialogue, "send XMRG first");
+        };
+        match merge.define(variables) {
+            Ok(()) => self.send(&Reply::new(250, 0, 0, "XDFN ok")),
+            Err(reply) => self.fault(reply),
+        }
+        self.await_command(now, Dialogue::Merging(merge));
+    }
+
+    pub(super) fn merge_rcpt(&mut self, now: Instant, mut merge: Box<Merge>, rcpt: RcptTo) {
+        // Whatever becomes of the recipient, nobody else may get its variables.
+        let next = std::mem::take(&mut merge.next);
+        let address = rcpt.address.clone();
+        let added = match self.rcpt_refusal(&merge.mail, &rcpt) {
+            Some(reply) => Err(reply),
+            None => merge.add(next, rcpt),
+        };
+        match added {
+            Ok(()) => self.send(&Reply::new(250, 1, 5, format!("<{address}> ok"))),
+            Err(reply) => self.refuse_recipient(reply),
+        }
+        self.await_command(now, Dialogue::Merging(merge));
+    }
+
+    fn part(&mut self, now: Instant, dialogue: Dialogue, number: u16, last: bool) {
+        let Dialogue::Merging(merge) = dialogue else {
+            return self.out_of_order(now, dialogue, "send XMRG first");
+        };
+        if let Some(reply) = self.session.silence.take_refusal() {
+            self.fault(reply);
+            return self.await_command(now, Dialogue::Idle(merge.greeting));
+        }
+        let Some(content) = &merge.content else {
+            self.send(&fault_reply(Fault::NoRoom));
+            return self.await_command(now, Dialogue::Idle(merge.greeting));
+        };
+        if content.recipients.is_empty() {
+            self.fault(Reply::new(554, 5, 1, "no valid recipients"));
+            return self.await_command(now, Dialogue::Merging(merge));
+        }
+        if content.parts.contains_key(&number) {
+            return self.out_of_order(now, Dialogue::Merging(merge), "this part came before");
+        }
+        let before: usize = content.parts.values().map(Bytes::len).sum();
+        let body = Body::new(self.max_message_bytes().saturating_sub(before as u64), None);
+        self.send(&Reply::plain(354, "send part"));
+        let (reader, transfer) = (DataReader::new(body), Transfer::start(now));
+        self.state = State::Part(Box::new(Part { merge, number, last, reader, transfer }));
+    }
+
+    pub(super) fn receive_part(
+        &mut self,
+        now: Instant,
+        mut part: Box<Part>,
+        input: &[u8],
+    ) -> usize {
+        let (octets, ended) = part.reader.read(input);
+        if ended {
+            self.end_part(now, *part);
+        } else {
+            part.transfer.add(now, octets);
+            self.state = State::Part(part);
+        }
+        octets
+    }
+
+    fn end_part(&mut self, now: Instant, part: Part) {
+        let Part { mut merge, number, last, reader, transfer: _ } = part;
+        if let Err(fault) = merge.take_part(number, reader.body) {
+            self.send(&fault_reply(fault));
+            return self.await_command(now, Dialogue::Idle(merge.greeting));
+        }
+        if last {
+            return self.complete_merge(now, *merge);
+        }
+        self.send(&Reply::new(250, 6, 0, "part ok"));
+        self.await_command(now, Dialogue::Merging(merge));
+    }
+
+    /// The merge is here to its end: hand it over, or say why not.
+    fn complete_merge(&mut self, now: Instant, merge: Merge) {
+        let Merge { greeting, mail, content, verp: _, next: _ } = merge;
+        let Content { recipients, parts, held_bytes: _ } = content.unwrap_or_default();
+        let batch = Batch {
+            greeting: greeting.clone(),
+            settings: Arc::clone(self.settings()),
+            tls: self.session.tls.clone(),
+            user: self.session.user().map(str::to_owned),
+            mail,
+            recipients,
+            parts,
+            has_names: true,
+        };
+        if let Some(number) = batch.missing_part() {
+            self.fault(Reply::new(554, 5, 1, format!("part {number} is missing")));
+            return self.await_command(now, Dialogue::Idle(greeting));
+        }
+        self.state = State::AwaitSubmit(greeting);
+        self.next = Some(Action::SubmitMerge(Box::new(batch)));
+    }
+}
+
+impl Default for Next {
+    fn default() -> Self {
+        Self::Defined(Variables::default())
+    }
+}
+
+impl Merge {
+    fn new(greeting: Greeting, mail: MailFrom, verp: bool) -> Self {
+        Self { greeting, mail, verp, next: Next::default(), content: Some(Content::default()) }
+    }
+
+    fn define(&mut self, variables: Variables) -> Result<(), Reply> {
+        if self.has_parts() {
+            return Err(begun());
+        }
+        let defined = match &mut self.next {
+            Next::Defined(known) => known.extend(variables),
+            Next::Refused => return Err(incomplete()),
+        };
+        if defined {
+            return Ok(());
+        }
+        self.next = Next::Refused;
+        Err(Reply::new(552, 3, 4, "too many variables"))
+    }
+
+    fn add(&mut self, next: Next, rcpt: RcptTo) -> Result<(), Reply> {
+        if self.has_parts() {
+            return Err(begun());
+        }
+        let Next::Defined(variables) = next else { return Err(incomplete()) };
+        let Some(content) = &mut self.content else { return Err(fault_reply(Fault::NoRoom)) };
+        if content.recipients.len() >= limits::MAX_RECIPIENTS
+            || content.held_bytes >= limits::MAX_MERGE_BYTES
+        {
+            return Err(Reply::new(452, 5, 3, "too many recipients"));
+        }
+        let personal = Personal::new(&self.mail, self.verp, rcpt, variables)
+            .map_err(|error| Reply::new(553, 1, 7, format!("bad return path: {error}")))?;
+        if !self.mail.smtputf8 && !personal.sender.is_ascii() {
+            return Err(super::commands::needs_smtputf8());
+        }
+        content.held_bytes += personal.held_bytes();
+        content.recipients.push(personal);
+        Ok(())
+    }
+
+    fn take_part(&mut self, number: u16, body: Body) -> Result<(), Fault> {
+        let Some(content) = &mut self.content else { return Err(Fault::NoRoom) };
+        match body {
+            Body::Kept { buffer, .. } => {
+                let mut bytes = buffer.into_whole();
+                content.held_bytes += bytes.len();
+                content.parts.insert(number, bytes.split_off(HEADROOM_BYTES).freeze());
+                Ok(())
+            }
+            Body::Dropped(fault) => Err(fault),
+        }
+    }
+
+    fn has_parts(&self) -> bool {
+        self.content.as_ref().is_some_and(|content| !content.parts.is_empty())
+    }
+
+    /// A line could not be read. What was said with it, or before it, about a recipient must not
+    /// be taken for what is said about the next one.
+    pub(super) fn misread(&mut self, line: &[u8]) {
+        let verb = line.get(..4).unwrap_or_default();
+        if verb.eq_ignore_ascii_case(b"RCPT") {
+            self.next = Next::default();
+        } else if verb.eq_ignore_ascii_case(b"XDFN") {
+            self.next = Next::Refused;
+        }
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        self.content.as_ref().map_or(0, |content| content.held_bytes)
+    }
+
+    /// Lets go of all that has come.
+    pub(super) fn shed(&mut self) {
+        self.content = None;
+    }
+}
+
+impl Part {
+    pub(super) fn held_bytes(&self) -> usize {
+        self.merge.held_bytes() + self.reader.body.held_bytes()
+    }
+
+    pub(super) fn shed(&mut self) {
+        self.merge.shed();
+        self.reader.body.drop_for(Fault::NoRoom);
+    }
+}
+
+fn begun() -> Reply {
+    Reply::new(503, 5, 1, "parts have begun already")
+}
+
+fn incomplete() -> Reply {
+    Reply::new(503, 5, 1, "variables of this recipient were refused")
+}

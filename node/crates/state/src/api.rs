@@ -1,0 +1,18 @@
+//! The four doors of the queue. Other modules hold these traits and not the queue itself, so that
+//! their tests bring doubles.
+
+mod delivery;
+mod export;
+mod inspect;
+mod meta;
+mod outbox;
+mod peers;
+mod submit;
+
+pub use self::delivery::{Doubts, MarkUnknown, ReportError, Ticket, Work};
+pub use self::export::Export;
+pub use self::inspect::{AuditError, AuditPoint, Examine, Inspect, Located};
+pub use self::meta::{Groups, Meta};
+pub use self::outbox::{Outbox, Propose};
+pub use self::peers::{Alone, MESSAGE_BYTES, Peers};
+pub use self::submit::Inbox;

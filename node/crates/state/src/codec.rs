@@ -1,0 +1,441 @@
+//! Between our values and the protocol buffers of log entries and rows.
+//!
+//! Encoding cannot fail. Decoding refuses what this version could not have written.
+
+mod dkim;
+pub mod entry_size;
+mod origin;
+mod pause;
+mod record;
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, Locator, MessageId, NodeId, QueueName};
+use convoy_message::address::{Address, ReversePath};
+use convoy_message::{
+    BodyType, Class, Envelope, Notify, Origin, Outcome, Recipient, RequireTls, Ret, Schedule, Span,
+    Status,
+};
+use convoy_proto::storage as proto;
+use prost::Message as _;
+
+pub use self::pause::{read_switch_change, read_switches, switch_change, switches};
+pub(crate) use self::record::flag_possible_duplicate;
+pub use self::record::{encode_record, read_record, record};
+use crate::model::{
+    FinalDot, Operation, RecipientResult, Report, Submission, Target, UnknownAttempt, Waiting,
+};
+
+/// From this format on, possible duplicates are counted and flagged in accounting rows.
+pub const DUPLICATES_FORMAT: u32 = 2;
+
+/// A value that this version cannot have written.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("stored {0} cannot be read")]
+pub struct Unreadable(pub &'static str);
+
+type Result<T> = std::result::Result<T, Unreadable>;
+
+fn present<T>(value: Option<T>, what: &'static str) -> Result<T> {
+    value.ok_or(Unreadable(what))
+}
+
+// ---- Names ----
+
+/// A position without its group.
+#[must_use]
+pub fn position(locator: Locator) -> proto::Position {
+    proto::Position { index: locator.index, slot: locator.slot.into() }
+}
+
+/// A position in `group`.
+pub fn read_position(group: GroupId, position: Option<proto::Position>) -> Result<Locator> {
+    let position = present(position, "position")?;
+    let slot = u16::try_from(position.slot).map_err(|_| Unreadable("position"))?;
+    Ok(Locator { group, index: position.index, slot })
+}
+
+/// The 16 bytes of a message id.
+#[must_use]
+pub fn message_id(id: MessageId) -> Bytes {
+    Bytes::copy_from_slice(&id.0.to_be_bytes())
+}
+
+/// Reads 16 bytes.
+pub fn read_message_id(bytes: &[u8]) -> Result<MessageId> {
+    let bytes = bytes.try_into().map_err(|_| Unreadable("message id"))?;
+    Ok(MessageId(u128::from_be_bytes(bytes)))
+}
+
+/// The name of a queue.
+#[must_use]
+pub fn queue_name(queue: &QueueName) -> proto::QueueName {
+    proto::QueueName { domain: queue.domain.clone(), vmta: queue.vmta.clone() }
+}
+
+/// Reads the name of a queue.
+pub fn read_queue_name(queue: Option<proto::QueueName>) -> Result<QueueName> {
+    let queue = present(queue, "queue name")?;
+    Ok(QueueName { domain: queue.domain, vmta: queue.vmta })
+}
+
+fn recipient_number(number: u32) -> Result<u16> {
+    u16::try_from(number).map_err(|_| Unreadable("recipient number"))
+}
+
+// ---- Envelope ----
+
+/// An address in the form that every version reads, and as it was given where that is another.
+fn address(address: &Address) -> (String, Option<String>) {
+    match address.standard() {
+        Cow::Borrowed(text) => (text.to_owned(), None),
+        Cow::Owned(quoted) => (quoted, Some(address.to_string())),
+    }
+}
+
+fn read_address(text: &str, given: Option<&str>) -> Result<Address> {
+    Address::parse(given.unwrap_or(text)).map_err(|_| Unreadable("address"))
+}
+
+/// An envelope.
+#[must_use]
+pub fn envelope(e: &Envelope) -> proto::Envelope {
+    let (sender, sender_given) = e.sender.address().map(address).unzip();
+    proto::Envelope {
+        id: message_id(e.id),
+        received_at: e.received_at.0,
+        sender,
+        sender_given: sender_given.flatten(),
+        recipients: e.recipients.iter().map(recipient).collect(),
+        size_bytes: e.size_bytes,
+        body_type: match e.body_type {
+            BodyType::SevenBit => proto::BodyType::SevenBit,
+            BodyType::EightBitMime => proto::BodyType::EightBitMime,
+        }
+        .into(),
+        smtputf8: e.smtputf8,
+        ret: match e.ret {
+            None => proto::Ret::Unspecified,
+            Some(Ret::Full) => proto::Ret::Full,
+            Some(Ret::Headers) => proto::Ret::Headers,
+        }
+        .into(),
+        envid: e.envid.clone(),
+        job: e.job.clone(),
+        vmta_pool: e.vmta_pool.clone(),
+        smtp: origin::origin(&e.origin),
+        suppress_dsn: e.suppress_dsn,
+        require_tls: match e.require_tls {
+            RequireTls::Unasked => proto::RequireTls::Unasked,
+            RequireTls::Required => proto::RequireTls::Required,
+            RequireTls::NotRequired => proto::RequireTls::NotRequired,
+        }
+        .into(),
+        dkim: e.dkim.as_deref().map(dkim::wishes),
+        names_vmta: e.names_vmta,
+        dated_when_sent: e.dated_when_sent,
+        schedule: e.schedule.iter().flat_map(|schedule| schedule.spans()).map(span).collect(),
+    }
+}
+
+fn span(span: &Span) -> proto::Span {
+    proto::Span { from: span.from.0, until: span.until.0 }
+}
+
+fn read_span(span: proto::Span) -> Span {
+    Span { from: Timestamp(span.from), until: Timestamp(span.until) }
+}
+
+/// Reads an encoded envelope.
+pub fn read_envelope(bytes: &[u8]) -> Result<Envelope> {
+    let e = proto::Envelope::decode(bytes).map_err(|_| Unreadable("envelope"))?;
+    let (body_type, ret, require_tls) = (e.body_type(), e.ret(), e.require_tls());
+    Ok(Envelope {
+        id: read_message_id(&e.id)?,
+        received_at: Timestamp(e.received_at),
+        sender: match e.sender {
+            None => ReversePath::Null,
+            Some(sender) => ReversePath::Address(read_address(&sender, e.sender_given.as_deref())?),
+        },
+        recipients: e.recipients.into_iter().map(read_recipient).collect::<Result<_>>()?,
+        size_bytes: e.size_bytes,
+        body_type: match body_type {
+            proto::BodyType::SevenBit => BodyType::SevenBit,
+            proto::BodyType::EightBitMime => BodyType::EightBitMime,
+        },
+        smtputf8: e.smtputf8,
+        ret: match ret {
+            proto::Ret::Unspecified => None,
+            proto::Ret::Full => Some(Ret::Full),
+            proto::Ret::Headers => Some(Ret::Headers),
+        },
+        envid: e.envid,
+        job: e.job,
+        vmta_pool: e.vmta_pool,
+        origin: e.smtp.map_or(Ok(Origin::Internal), origin::read_origin)?,
+        suppress_dsn: e.suppress_dsn,
+        require_tls: match require_tls {
+            proto::RequireTls::Unasked => RequireTls::Unasked,
+            proto::RequireTls::Required => RequireTls::Required,
+            proto::RequireTls::NotRequired => RequireTls::NotRequired,
+        },
+        dkim: e.dkim.map(|wishes| Box::new(dkim::read_wishes(wishes))),
+        names_vmta: e.names_vmta,
+        dated_when_sent: e.dated_when_sent,
+        schedule: Schedule::new(e.schedule.into_iter().map(read_span).collect()).map(Box::new),
+    })
+}
+
+/// What stands in the place of a recipient that is no address: nodes that know no other field take it for
+/// one, and wherever they send it, nobody is there (RFC 2606 2).
+const STAND_IN: &str = "malformed@recipient.invalid";
+
+fn recipient(r: &Recipient) -> proto::Recipient {
+    let malformed = r.address.is_malformed().then(|| r.address.to_string());
+    let (address, given) =
+        if malformed.is_some() { (STAND_IN.to_owned(), None) } else { address(&r.address) };
+    proto::Recipient {
+        address,
+        malformed,
+        given,
+        notify: match r.notify {
+            Notify::Unspecified => None,
+            Notify::Never => Some(proto::Notify::default()),
+            Notify::On { success, failure, delay } => {
+                Some(proto::Notify { success, failure, delay })
+            }
+        },
+        orcpt: r.orcpt.clone(),
+        queue: Some(queue_name(&r.queue)),
+    }
+}
+
+fn read_recipient(r: proto::Recipient) -> Result<Recipient> {
+    Ok(Recipient {
+        address: match &r.malformed {
+            None => read_address(&r.address, r.given.as_deref())?,
+            Some(given) => present(Address::malformed(given), "address")?,
+        },
+        notify: match r.notify {
+            None => Notify::Unspecified,
+            Some(proto::Notify { success: false, failure: false, delay: false }) => Notify::Never,
+            Some(proto::Notify { success, failure, delay }) => {
+                Notify::On { success, failure, delay }
+            }
+        },
+        orcpt: r.orcpt,
+        queue: read_queue_name(r.queue)?,
+    })
+}
+
+// ---- Outcome ----
+
+/// An outcome.
+#[must_use]
+pub fn outcome(o: &Outcome) -> proto::Outcome {
+    let class = match o.class {
+        Class::Delivered => proto::Class::Delivered,
+        Class::Bounced => proto::Class::Bounced,
+        Class::Deferred => proto::Class::Deferred,
+    };
+    let Status(status_class, subject, detail) = o.status;
+    proto::Outcome {
+        class: class.into(),
+        status_class: status_class.into(),
+        status_subject: subject.into(),
+        status_detail: detail.into(),
+        reply: o.reply.clone(),
+        reason: o.reason.clone(),
+        mta: o.mta.clone(),
+    }
+}
+
+/// Reads an outcome.
+pub fn read_outcome(o: proto::Outcome) -> Result<Outcome> {
+    let status = |_| Unreadable("status");
+    Ok(Outcome {
+        class: match o.class() {
+            proto::Class::Unspecified => return Err(Unreadable("class of outcome")),
+            proto::Class::Delivered => Class::Delivered,
+            proto::Class::Bounced => Class::Bounced,
+            proto::Class::Deferred => Class::Deferred,
+        },
+        status: Status(
+            u8::try_from(o.status_class).map_err(status)?,
+            u16::try_from(o.status_subject).map_err(status)?,
+            u16::try_from(o.status_detail).map_err(status)?,
+        ),
+        reply: o.reply,
+        reason: o.reason,
+        mta: o.mta,
+    })
+}
+
+// ---- Commands ----
+
+/// A submission; where its bytes are is said by `body`.
+#[must_use]
+pub fn submit(s: &Submission, body: Vec<proto::BodyRef>) -> proto::Submit {
+    let envelope = proto::Envelope { size_bytes: s.body.len() as u64, ..envelope(&s.envelope) };
+    proto::Submit {
+        envelope: envelope.encode_to_vec().into(),
+        records: s.records.iter().map(record).collect(),
+        body,
+    }
+}
+
+/// A report; the notice is encoded apart, since its bytes travel with the entry.
+#[must_use]
+pub fn report(r: &Report, notice: Option<proto::Submit>) -> proto::Report {
+    let result = |r: &RecipientResult| proto::RecipientResult {
+        recipient: r.recipient.into(),
+        outcome: Some(outcome(&r.outcome)),
+        next_due: r.next_due.0,
+        counts_as_attempt: r.counts_as_attempt,
+        record: r.record.clone(),
+        moved_to: r.moved_to.as_ref().map(queue_name),
+    };
+    proto::Report {
+        message: Some(position(r.locator)),
+        results: r.results.iter().map(result).collect(),
+        notice,
+    }
+}
+
+fn target(t: &Target) -> proto::Target {
+    proto::Target {
+        message: Some(position(t.locator)),
+        recipient: t.recipient.into(),
+        record: t.record.as_ref().map(record),
+        attempts: None,
+        at: 0,
+    }
+}
+
+/// Attempts of `node` in one term whose results are not known.
+#[must_use]
+pub fn mark_unknown(node: NodeId, term: u64, dots: &[FinalDot]) -> proto::MarkUnknown {
+    let targets = dots.iter().flat_map(|dot| {
+        dot.recipients.iter().map(|(recipient, attempts)| proto::Target {
+            message: Some(position(dot.locator)),
+            recipient: (*recipient).into(),
+            record: None,
+            attempts: Some(*attempts),
+            at: dot.at.0,
+        })
+    });
+    proto::MarkUnknown { term, at: 0, node_id: node.0, targets: targets.collect() }
+}
+
+/// Reads a target of an operation in `group`; its record stays encoded.
+pub fn read_target(group: GroupId, t: &proto::Target) -> Result<(Locator, u16)> {
+    Ok((read_position(group, t.message)?, recipient_number(t.recipient)?))
+}
+
+/// Reads the number of a recipient.
+pub fn read_recipient_number(number: u32) -> Result<u16> {
+    recipient_number(number)
+}
+
+/// An operation.
+#[must_use]
+pub fn operation(operation: &Operation) -> proto::Operation {
+    use proto::operation::{Delete, Hold, Kind, Schedule};
+    let all = |targets: &[Target]| targets.iter().map(target).collect();
+    let kind = match operation {
+        Operation::Delete { targets } => Kind::Delete(Delete { targets: all(targets) }),
+        Operation::Schedule { targets, at } => {
+            Kind::Schedule(Schedule { targets: all(targets), at: at.0 })
+        }
+        Operation::Hold { targets, held } => {
+            Kind::Hold(Hold { targets: all(targets), held: *held })
+        }
+    };
+    proto::Operation { kind: Some(kind) }
+}
+
+/// Reads the state of an open recipient.
+pub fn read_waiting(recipient: u16, row: proto::RecipientRow) -> Result<Waiting> {
+    Ok(Waiting {
+        recipient,
+        due: Timestamp(row.due),
+        attempts: row.attempts,
+        first_attempt_at: row.first_attempt_at.map(Timestamp),
+        last: row.last.map(read_outcome).transpose()?,
+        held: row.held,
+        unknown: row.unknown.map(|unknown| UnknownAttempt {
+            node: NodeId(unknown.node_id),
+            term: unknown.term,
+            at: Timestamp(unknown.at),
+            count: row.unknown_attempts,
+        }),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_message::TlsInfo;
+
+    use super::*;
+    use crate::testing;
+
+    #[test]
+    fn an_envelope_reads_back() {
+        let check = |e: Envelope| assert_eq!(read_envelope(&envelope(&e).encode_to_vec()), Ok(e));
+        check(testing::envelope(1, &["a@x.example"]));
+        let mut rich = testing::envelope(2, &["a@x.example", "b@y.example", "c@y.example"]);
+        rich.sender = ReversePath::Null;
+        rich.ret = Some(Ret::Headers);
+        rich.body_type = BodyType::EightBitMime;
+        rich.envid = Some("QQ314159".to_owned());
+        rich.job = Some("j".to_owned());
+        rich.suppress_dsn = true;
+        rich.names_vmta = true;
+        rich.dated_when_sent = true;
+        let span = |from, until| Span { from: Timestamp(from), until: Timestamp(until) };
+        rich.schedule = Schedule::new(vec![span(1, 2), span(5, 9)]).map(Box::new);
+        rich.recipients[0].notify = Notify::Never;
+        rich.recipients[1].notify = Notify::On { success: true, failure: false, delay: true };
+        rich.recipients[2].orcpt = Some("rfc822;z@z.example".to_owned());
+        rich.recipients[2].address = Address::malformed("c at y.example").unwrap();
+        rich.origin = Origin::Smtp {
+            helo: "h".to_owned(),
+            client: "192.0.2.1".parse().unwrap(),
+            local: "2001:db8::1".parse().unwrap(),
+            user: Some("u".to_owned()),
+            tls: Some(TlsInfo { protocol: "TLSv1.3".to_owned(), cipher: "C".to_owned() }),
+        };
+        rich.require_tls = RequireTls::Required;
+        check(rich.clone());
+        rich.require_tls = RequireTls::NotRequired;
+        check(rich.clone());
+        rich.origin = Origin::Pickup { host: "h".to_owned() };
+        check(rich.clone());
+        rich.origin = Origin::Api {
+            client: "192.0.2.1".parse().unwrap(),
+            local: "192.0.2.2".parse().unwrap(),
+            tls: None,
+        };
+        check(rich);
+    }
+
+    #[test]
+    fn dots_out_of_place_are_kept_and_older_versions_see_quotes() {
+        let mut given = testing::envelope(1, &["b..c@x.example", "\"b..c\"@x.example"]);
+        given.sender = ReversePath::parse("a.@y.example").unwrap();
+        let stored = envelope(&given);
+        assert_eq!(stored.sender.as_deref(), Some("\"a.\"@y.example"));
+        assert!(stored.recipients.iter().all(|one| one.address == "\"b..c\"@x.example"));
+        assert_eq!(read_envelope(&stored.encode_to_vec()), Ok(given));
+    }
+
+    #[test]
+    fn an_outcome_reads_back() {
+        for class in [Class::Delivered, Class::Bounced, Class::Deferred] {
+            let o = testing::outcome(class);
+            assert_eq!(read_outcome(outcome(&o)), Ok(o));
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! What messages say about their signatures, to and from protocol buffers.
+
+use convoy_message::{DkimWishes, KeyText};
+use convoy_proto::storage as proto;
+
+pub(super) fn wishes(wishes: &DkimWishes) -> proto::DkimWishes {
+    proto::DkimWishes {
+        selector: wishes.selector.clone(),
+        domain: wishes.domain.clone(),
+        identity: wishes.identity.clone(),
+        query_method: wishes.query_method.clone(),
+        key_list: wishes.key_list.clone(),
+        key: wishes.key.as_ref().map(|KeyText(key)| key.clone()),
+    }
+}
+
+pub(super) fn read_wishes(wishes: proto::DkimWishes) -> DkimWishes {
+    DkimWishes {
+        selector: wishes.selector,
+        domain: wishes.domain,
+        identity: wishes.identity,
+        query_method: wishes.query_method,
+        key_list: wishes.key_list,
+        key: wishes.key.map(KeyText),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wishes_come_back_as_they_were() {
+        let some = |text: &str| Some(text.to_owned());
+        let full = DkimWishes {
+            selector: some("s"),
+            domain: some("d"),
+            identity: some("i"),
+            query_method: some("q"),
+            key_list: some("l"),
+            key: some("k").map(KeyText),
+        };
+        for one in [full, DkimWishes::default()] {
+            assert_eq!(read_wishes(wishes(&one)), one);
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! Accounting records.
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_message::{Record, RecordType, ReportFacts};
+use convoy_proto::storage as proto;
+use prost::Message as _;
+
+use super::{Result, Unreadable, message_id, read_message_id};
+
+const fn record_type(kind: RecordType) -> proto::RecordType {
+    match kind {
+        RecordType::Delivery => proto::RecordType::Delivery,
+        RecordType::Bounce => proto::RecordType::Bounce,
+        RecordType::Transient => proto::RecordType::Transient,
+        RecordType::TransientQueue => proto::RecordType::TransientQueue,
+        RecordType::Receipt => proto::RecordType::Receipt,
+        RecordType::RemoteBounce => proto::RecordType::RemoteBounce,
+        RecordType::RemoteStatus => proto::RecordType::RemoteStatus,
+        RecordType::FeedbackLoop => proto::RecordType::FeedbackLoop,
+    }
+}
+
+const fn read_record_type(kind: proto::RecordType) -> Result<RecordType> {
+    Ok(match kind {
+        proto::RecordType::Unspecified => return Err(Unreadable("type of record")),
+        proto::RecordType::Delivery => RecordType::Delivery,
+        proto::RecordType::Bounce => RecordType::Bounce,
+        proto::RecordType::Transient => RecordType::Transient,
+        proto::RecordType::TransientQueue => RecordType::TransientQueue,
+        proto::RecordType::Receipt => RecordType::Receipt,
+        proto::RecordType::RemoteBounce => RecordType::RemoteBounce,
+        proto::RecordType::RemoteStatus => RecordType::RemoteStatus,
+        proto::RecordType::FeedbackLoop => RecordType::FeedbackLoop,
+    })
+}
+
+/// A record, encoded: nobody looks into it on its way to the collector.
+#[must_use]
+pub fn record(r: &Record) -> Bytes {
+    encode_record(r.clone())
+}
+
+/// The same for a record that is not needed any more: none of its texts is copied before.
+#[must_use]
+pub fn encode_record(r: Record) -> Bytes {
+    let fields = proto::Record {
+        kind: record_type(r.kind).into(),
+        logged_at: r.logged_at.0,
+        queued_at: r.queued_at.map(|t| t.0),
+        first_attempt_at: r.first_attempt_at.map(|t| t.0),
+        message_id: r.message.map(message_id).unwrap_or_default(),
+        orig: r.orig,
+        rcpt: r.rcpt,
+        orcpt: r.orcpt,
+        dsn_action: r.dsn_action,
+        dsn_status: r.dsn_status,
+        dsn_diag: r.dsn_diag,
+        dsn_mta: r.dsn_mta,
+        bounce_cat: r.bounce_cat,
+        src_type: r.src_type,
+        src_mta: r.src_mta,
+        dlv_type: r.dlv_type,
+        dlv_source_ip: r.dlv_source_ip,
+        dlv_destination_ip: r.dlv_destination_ip,
+        dlv_esmtp_available: r.dlv_esmtp_available,
+        dlv_size: r.dlv_size,
+        vmta: r.vmta,
+        job_id: r.job_id,
+        env_id: r.env_id,
+        queue: r.queue,
+        vmta_pool: r.vmta_pool,
+        rcv_source_ip: r.rcv_source_ip,
+        rcv_destination_ip: r.rcv_destination_ip,
+        rcv_smtp_user: r.rcv_smtp_user,
+        rcv_tls_protocol: r.rcv_tls_protocol,
+        rcv_tls_cipher: r.rcv_tls_cipher,
+        dlv_tls_protocol: r.dlv_tls_protocol,
+        dlv_tls_cipher: r.dlv_tls_cipher,
+        dlv_tls_verdict: r.dlv_tls_verdict,
+        dlv_tls_policy: r.dlv_tls_policy,
+        dlv_tls_group: r.dlv_tls_group,
+        possible_duplicate: r.possible_duplicate,
+        headers: r.headers.into_iter().map(header).collect(),
+        report: r.report.map(|facts| proto::ReportFacts {
+            format: facts.format,
+            reporting_mta: facts.reporting_mta,
+            feedback_type: facts.feedback_type,
+            user_agent: facts.user_agent,
+            reported_domain: facts.reported_domain,
+            fields: facts.fields.into_iter().map(header).collect(),
+        }),
+    };
+    fields.encode_to_vec().into()
+}
+
+/// An encoded record with `possible_duplicate` set. Concatenated protocol buffers are merged.
+pub(crate) fn flag_possible_duplicate(record: &[u8]) -> Vec<u8> {
+    let flag = proto::Record { possible_duplicate: true, ..proto::Record::default() };
+    [record, &flag.encode_to_vec()].concat()
+}
+
+fn header((name, value): (String, String)) -> proto::Header {
+    proto::Header { name, value }
+}
+
+fn read_headers(headers: Vec<proto::Header>) -> Vec<(String, String)> {
+    headers.into_iter().map(|header| (header.name, header.value)).collect()
+}
+
+/// Reads an encoded record.
+pub fn read_record(bytes: &[u8]) -> Result<Record> {
+    let r = proto::Record::decode(bytes).map_err(|_| Unreadable("record"))?;
+    Ok(Record {
+        kind: read_record_type(r.kind())?,
+        logged_at: Timestamp(r.logged_at),
+        queued_at: r.queued_at.map(Timestamp),
+        first_attempt_at: r.first_attempt_at.map(Timestamp),
+        message: match r.message_id.as_ref() {
+            [] => None,
+            id => Some(read_message_id(id)?),
+        },
+        orig: r.orig,
+        rcpt: r.rcpt,
+        orcpt: r.orcpt,
+        dsn_action: r.dsn_action,
+        dsn_status: r.dsn_status,
+        dsn_diag: r.dsn_diag,
+        dsn_mta: r.dsn_mta,
+        bounce_cat: r.bounce_cat,
+        src_type: r.src_type,
+        src_mta: r.src_mta,
+        dlv_type: r.dlv_type,
+        dlv_source_ip: r.dlv_source_ip,
+        dlv_destination_ip: r.dlv_destination_ip,
+        dlv_esmtp_available: r.dlv_esmtp_available,
+        dlv_size: r.dlv_size,
+        vmta: r.vmta,
+        job_id: r.job_id,
+        env_id: r.env_id,
+        queue: r.queue,
+        vmta_pool: r.vmta_pool,
+        rcv_source_ip: r.rcv_source_ip,
+        rcv_destination_ip: r.rcv_destination_ip,
+        rcv_smtp_user: r.rcv_smtp_user,
+        rcv_tls_protocol: r.rcv_tls_protocol,
+        rcv_tls_cipher: r.rcv_tls_cipher,
+        dlv_tls_protocol: r.dlv_tls_protocol,
+        dlv_tls_cipher: r.dlv_tls_cipher,
+        dlv_tls_verdict: r.dlv_tls_verdict,
+        dlv_tls_policy: r.dlv_tls_policy,
+        dlv_tls_group: r.dlv_tls_group,
+        possible_duplicate: r.possible_duplicate,
+        headers: read_headers(r.headers),
+        report: r.report.map(|facts| {
+            Box::new(ReportFacts {
+                format: facts.format,
+                reporting_mta: facts.reporting_mta,
+                feedback_type: facts.feedback_type,
+                user_agent: facts.user_agent,
+                reported_domain: facts.reported_domain,
+                fields: read_headers(facts.fields),
+            })
+        }),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_base::id::MessageId;
+
+    use super::*;
+
+    #[test]
+    fn a_record_reads_back() {
+        for kind in RecordType::ALL {
+            let mut r = Record::new(kind, Timestamp(5));
+            r.message = Some(MessageId(7));
+            r.dlv_size = Some(0);
+            r.rcv_tls_protocol = "TLSv1.3".to_owned();
+            r.rcv_tls_cipher = "C".to_owned();
+            r.headers = vec![("X-A".to_owned(), "1".to_owned())];
+            r.report = Some(Box::new(ReportFacts {
+                format: "arf".to_owned(),
+                fields: vec![("Source-IP".to_owned(), "192.0.2.1".to_owned())],
+                ..ReportFacts::default()
+            }));
+            assert_eq!(read_record(&record(&r)), Ok(r));
+        }
+        assert_eq!(read_record(b""), Err(Unreadable("type of record")));
+        assert_eq!(read_record(b"\xff"), Err(Unreadable("record")));
+    }
+}

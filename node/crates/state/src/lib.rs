@@ -1,0 +1,14 @@
+//! The queue's interface, values and replicated state machines, independent of Raft and RocksDB.
+
+pub mod activity;
+pub mod api;
+pub mod codec;
+pub mod command;
+pub mod damage;
+pub mod format;
+pub mod machine;
+pub mod meta;
+pub mod model;
+pub mod partition;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;

@@ -1,0 +1,8 @@
+//! The state machine of the meta group: members, CA, configuration, pause rules and back-off state.
+
+pub mod apply;
+pub mod force_new_cluster;
+pub mod model;
+pub mod pause;
+pub mod queue_pattern;
+pub mod throttle;

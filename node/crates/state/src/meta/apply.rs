@@ -1,0 +1,149 @@
+//! The machine of group `meta`: the operator's switches, and what is known of the cluster.
+
+mod ca_rotation;
+pub mod export;
+pub mod keys;
+pub mod members;
+mod operator_certs;
+mod restore;
+mod throttle;
+pub mod tls;
+mod topology;
+pub mod warm_up;
+
+use std::sync::Arc;
+
+use convoy_proto::storage as proto;
+use prost::Message;
+use tokio::sync::watch;
+
+use self::members::Roster;
+use super::model::Cluster;
+use super::pause::{SwitchChange, Switched};
+use crate::codec;
+use crate::format::{FORMATS, Formats};
+use crate::machine::{
+    Answer, Changes, Committed, LiveBodies, Machine, MachineError, Table, View, no_bodies,
+};
+use crate::model::Switches;
+
+const SWITCHES: &[u8] = b"switches";
+
+/// The machine. Who watches switches and cluster sees them when they are applied.
+pub struct MetaMachine {
+    formats: Formats,
+    switches: Switches,
+    roster: Roster,
+    show_switches: watch::Sender<Switches>,
+    show_cluster: watch::Sender<Arc<Cluster>>,
+}
+
+/// What the machine shows.
+#[derive(Clone)]
+pub struct MetaView {
+    pub switches: watch::Receiver<Switches>,
+    pub cluster: watch::Receiver<Arc<Cluster>>,
+}
+
+impl MetaMachine {
+    /// A machine and what it shows.
+    pub fn new() -> (Self, MetaView) {
+        Self::reading(FORMATS)
+    }
+
+    /// One of a program that reads these formats.
+    fn reading(formats: Formats) -> (Self, MetaView) {
+        let (show_switches, switches) = watch::channel(Switches::default());
+        let (show_cluster, cluster) = watch::channel(Arc::default());
+        let machine = Self {
+            formats,
+            switches: Switches::default(),
+            roster: Roster::new(formats),
+            show_switches,
+            show_cluster,
+        };
+        (machine, MetaView { switches, cluster })
+    }
+
+    fn switch(&mut self, change: &SwitchChange, changes: &mut dyn Changes) -> Answer {
+        match change.apply(&mut self.switches) {
+            Switched::Changed => {
+                let row = codec::switches(&self.switches).encode_to_vec();
+                changes.put(Table::State, SWITCHES, &row);
+                Answer::Changed(1)
+            }
+            Switched::Unchanged => Answer::Changed(0),
+            Switched::TooMany => Answer::Refused,
+        }
+    }
+
+    fn publish(&mut self) {
+        self.show_switches.send_if_modified(|shown| {
+            let changed = *shown != self.switches;
+            if changed {
+                shown.clone_from(&self.switches);
+            }
+            changed
+        });
+        if let Some(cluster) = self.roster.take_changed() {
+            self.show_cluster.send_replace(Arc::new(cluster));
+        }
+    }
+}
+
+impl Machine for MetaMachine {
+    fn opened(&mut self, view: &dyn View) -> Result<(), MachineError> {
+        self.switches = match view.get(Table::State, SWITCHES)? {
+            Some(row) => codec::read_switches(decode(&row)?),
+            None => Switches::default(),
+        };
+        self.roster = Roster::open(view, self.formats)?;
+        self.publish();
+        Ok(())
+    }
+
+    fn apply(
+        &mut self,
+        entry: &Committed,
+        changes: &mut dyn Changes,
+    ) -> Result<Vec<Answer>, MachineError> {
+        use proto::command::Kind;
+        let read: proto::Entry = decode(&entry.payload)?;
+        let mut answers = Vec::with_capacity(read.commands.len());
+        for command in read.commands {
+            match command.kind {
+                Some(Kind::SwitchChange(change)) => {
+                    let unreadable =
+                        |e: codec::Unreadable| MachineError::Inconsistent(e.to_string());
+                    let change = codec::read_switch_change(change).map_err(unreadable)?;
+                    answers.push(self.switch(&change, changes));
+                }
+                Some(Kind::Cluster(change)) => {
+                    let at = members::At { index: entry.index, proposed_at: read.proposed_at };
+                    answers.push(self.roster.apply(at, change, changes)?);
+                }
+                Some(_) | None => {
+                    let what = format!("entry {} is not for this group", entry.index);
+                    return Err(MachineError::Inconsistent(what));
+                }
+            }
+        }
+        Ok(answers)
+    }
+
+    fn written(&mut self) -> Result<(), MachineError> {
+        self.publish();
+        Ok(())
+    }
+
+    fn live_bodies(&self) -> LiveBodies {
+        no_bodies
+    }
+}
+
+fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M, MachineError> {
+    M::decode(bytes).map_err(|e| MachineError::Inconsistent(e.to_string()))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,74 @@
+//! One authority takes the place of another.
+
+use convoy_base::clock::Timestamp;
+use convoy_proto::storage as proto;
+use prost::Message;
+
+use super::keys;
+use super::members::{At, Roster};
+use crate::machine::{Answer, Changes, Table};
+use crate::meta::model::{Identity, OtherAuthority};
+
+impl Roster {
+    pub(super) fn next_authority(
+        &mut self,
+        next: proto::OtherAuthority,
+        changes: &mut dyn Changes,
+    ) -> Answer {
+        let next = OtherAuthority::from(next);
+        match self.cluster.identity.clone() {
+            Some(identity) if identity.other.is_none() && next.key_pem.is_some() => {
+                self.put_identity(Identity { other: Some(next), ..identity }, changes)
+            }
+            Some(_) | None => Answer::Refused,
+        }
+    }
+
+    pub(super) fn switch_authority(&mut self, at: At, changes: &mut dyn Changes) -> Answer {
+        let identity = self.cluster.identity.clone();
+        let identity = identity.filter(|_| self.cluster.may_switch_authority());
+        let Some(Identity { id, authority_certificate_pem, founded_at, other, .. }) = identity
+        else {
+            return Answer::Refused;
+        };
+        let Some(OtherAuthority { certificate_pem, key_pem: Some(key_pem), bridge_pem, .. }) =
+            other
+        else {
+            return Answer::Refused;
+        };
+        let former = OtherAuthority {
+            certificate_pem: authority_certificate_pem,
+            key_pem: None,
+            bridge_pem,
+            since: Timestamp(at.proposed_at),
+        };
+        let identity = Identity {
+            id,
+            authority_certificate_pem: certificate_pem,
+            authority_key_pem: key_pem,
+            founded_at,
+            other: Some(former),
+        };
+        self.put_identity(identity, changes)
+    }
+
+    pub(super) fn forget_authority(&mut self, changes: &mut dyn Changes) -> Answer {
+        let all_have_new_ones = self.cluster.distrustful().next().is_none();
+        let is_former = |other: &OtherAuthority| other.key_pem.is_none();
+        match self.cluster.identity.clone() {
+            Some(identity)
+                if all_have_new_ones && identity.other.as_ref().is_some_and(is_former) =>
+            {
+                self.put_identity(Identity { other: None, ..identity }, changes)
+            }
+            Some(_) | None => Answer::Refused,
+        }
+    }
+
+    fn put_identity(&mut self, identity: Identity, changes: &mut dyn Changes) -> Answer {
+        let row = proto::ClusterIdentity::from(&identity);
+        changes.put(Table::State, keys::IDENTITY, &row.encode_to_vec());
+        self.cluster.identity = Some(identity);
+        Answer::Done
+    }
+}

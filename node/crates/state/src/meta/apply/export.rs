@@ -1,0 +1,40 @@
+//! Turns the rows of the meta group into the content of a backup.
+//!
+//! Members, placements, join tokens, the CA and the secrets of session tickets are left out: they
+//! describe the machines of one cluster, and a new cluster has its own.
+
+use convoy_proto::backup::Backup;
+use convoy_proto::storage as proto;
+
+use super::{SWITCHES, decode, keys};
+use crate::machine::{MachineError, Row};
+use crate::meta::model::BadRow;
+
+/// The backup of a state, given all of its rows in the order of their keys.
+pub fn export(state: Vec<Row>) -> Result<Backup, MachineError> {
+    let mut backup = Backup::default();
+    for row in state {
+        let value = &row.value[..];
+        match &row.key[..] {
+            SWITCHES => {
+                let switches: proto::Switches = decode(value)?;
+                backup.paused_queues = switches.paused_queues;
+                backup.paused_jobs = switches.paused_jobs;
+            }
+            keys::IDENTITY => backup.cluster_id = decode::<proto::ClusterIdentity>(value)?.id,
+            keys::REPLICATION_FACTOR => {
+                let voters = value.try_into().map_err(|_| BadRow("the replication factor"))?;
+                backup.replication_factor = u64::from_be_bytes(voters);
+            }
+            key if key.starts_with(keys::VERSIONS) => backup.configurations.push(decode(value)?),
+            key if key.starts_with(keys::WORDS) => backup.restraints.push(decode(value)?),
+            key if key.starts_with(keys::WARM_UPS) => backup.warm_ups.push(decode(value)?),
+            key if key.starts_with(keys::STS) => backup.sts_policies.push(decode(value)?),
+            key if key.starts_with(keys::BROKEN) => backup.broken_tls.push(decode(value)?),
+            key if key.starts_with(keys::TLS_DAYS) => backup.tls_days.push(decode(value)?),
+            key if key.starts_with(keys::PASSES) => backup.operators.push(decode(value)?),
+            _ => {}
+        }
+    }
+    Ok(backup)
+}

@@ -1,0 +1,614 @@
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, MessageId, NodeId, Role};
+
+use super::keys;
+use super::*;
+use crate::command::{Draft, entry};
+use crate::machine::Memory;
+use crate::meta::force_new_cluster::without_others;
+use crate::meta::model::tls::{ReportState, StsPolicy, TlsDay, TlsPolicyCounts};
+use crate::meta::model::{
+    BrokenHost, Change, Configuration, Description, Identity, OperatorPass, OtherAuthority,
+    Placement, ReplicationFactor, Serial, Standing, TicketSecret, trust_mark,
+};
+use crate::meta::pause::{Switch, Turn};
+
+/// What an old program reads, and what a new one reads.
+const ONE: Formats = Formats { oldest: 1, newest: 1 };
+const TWO: Formats = Formats { oldest: 1, newest: 2 };
+
+struct Meta {
+    machine: MetaMachine,
+    view: MetaView,
+    state: Memory,
+    index: u64,
+    now: u64,
+}
+
+impl Meta {
+    fn new() -> Self {
+        let (machine, view) = MetaMachine::reading(TWO);
+        Self { machine, view, state: Memory::default(), index: 0, now: 1000 }
+    }
+
+    fn founded() -> Self {
+        let mut meta = Self::new();
+        let identity = Identity {
+            id: "c".to_owned(),
+            authority_certificate_pem: "cert".to_owned(),
+            authority_key_pem: "key".to_owned(),
+            founded_at: Timestamp(1),
+            other: None,
+        };
+        let first = Description { level: 1, ..Description::default() };
+        assert_eq!(meta.change(&Change::found(&identity, NodeId(1), &first)), Answer::Number(1));
+        meta
+    }
+
+    fn propose(&mut self, draft: Draft) -> Answer {
+        self.try_propose(draft).unwrap()
+    }
+
+    fn try_propose(&mut self, mut draft: Draft) -> Result<Answer, MachineError> {
+        self.index += 1;
+        let proposal = entry(1, Timestamp(self.now), std::iter::once(&mut draft));
+        let committed = Committed {
+            group: GroupId::META,
+            index: self.index,
+            term: 1,
+            format: 1,
+            payload: proposal.payload,
+            bodies: Vec::new(),
+        };
+        let answers = self.machine.apply(&committed, &mut self.state)?;
+        self.machine.written()?;
+        self.check_reopened();
+        Ok(answers[0])
+    }
+
+    fn change(&mut self, change: &Change) -> Answer {
+        self.propose(Draft::cluster(change))
+    }
+
+    fn cluster(&self) -> Cluster {
+        self.view.cluster.borrow().as_ref().clone()
+    }
+
+    /// What a restart reads is what was shown before.
+    fn check_reopened(&self) {
+        let (mut again, view) = MetaMachine::reading(TWO);
+        again.opened(&self.state).unwrap();
+        let index = self.cluster().index;
+        let reopened = Cluster { index, ..view.cluster.borrow().as_ref().clone() };
+        let level = self.cluster().level.max(1);
+        assert_eq!(reopened, Cluster { level, ..self.cluster() });
+    }
+
+    fn join(&mut self) -> Answer {
+        let hash = [u8::try_from(self.index).unwrap(); 32];
+        let token = Change::add_token(hash, Timestamp(self.now + 10), None);
+        assert_eq!(self.change(&token), Answer::Done);
+        self.change(&Change::admit(hash, hash, "host:1", "host", 1, "0.1"))
+    }
+}
+
+#[test]
+fn switches_are_shown_when_written_and_read_back_at_start() {
+    let switches =
+        Switches { paused_jobs: vec!["j1".to_owned()], paused_queues: vec!["a.com/*".to_owned()] };
+    let mut meta = Meta::new();
+    assert_eq!(*meta.view.switches.borrow(), Switches::default());
+    let on = |switch, what: &str| SwitchChange { switch, turn: Turn::On, what: what.to_owned() };
+    // Two operators who knew nothing of each other.
+    meta.propose(Draft::switch(&on(Switch::PausedJobs, "j1")));
+    meta.propose(Draft::switch(&on(Switch::PausedQueues, "a.com/*")));
+    assert_eq!(*meta.view.switches.borrow(), switches);
+    let (mut again, view) = MetaMachine::new();
+    again.opened(&meta.state).unwrap();
+    assert_eq!(*view.switches.borrow(), switches);
+}
+
+#[test]
+fn a_token_admits_one_node_in_time() {
+    let mut meta = Meta::founded();
+    let token = Change::add_token([7; 32], Timestamp(meta.now + 10), None);
+    assert_eq!(meta.change(&token), Answer::Done);
+    let admit = |token, claim| Change::admit([token; 32], [claim; 32], "b:1", "b", 1, "0.1");
+    assert_eq!(meta.change(&admit(8, 1)), Answer::Refused);
+    assert_eq!(meta.change(&admit(7, 1)), Answer::Number(2));
+    assert_eq!(meta.change(&admit(7, 2)), Answer::Refused, "a token is good once");
+    assert_eq!(meta.change(&token), Answer::Done);
+    meta.now += 10;
+    assert_eq!(meta.change(&admit(7, 2)), Answer::Refused, "it has expired");
+    assert_eq!(meta.change(&admit(7, 1)), Answer::Number(2), "the answer was lost");
+    assert_eq!(meta.cluster().active().collect::<Vec<_>>(), [NodeId(1), NodeId(2)]);
+}
+
+#[test]
+fn changes_that_may_be_proposed_again_are_answered_alike() {
+    let mut meta = Meta::founded();
+    let description = Description { address: "a:1".to_owned(), level: 1, ..Description::default() };
+    for change in [
+        Change::add_token([7; 32], Timestamp(meta.now + 10), None),
+        Change::admit([7; 32], [1; 32], "b:1", "b", 1, "0.1"),
+        Change::describe(NodeId(1), &description),
+        Change::set_standing(NodeId(2), Standing::Draining),
+        Change::set_standing(NodeId(2), Standing::Removing),
+    ] {
+        assert!(Draft::cluster(&change).is_repeatable(), "{change:?}");
+        let first = meta.change(&change);
+        assert_ne!(first, Answer::Refused, "{change:?}");
+        assert_eq!(meta.change(&change), first, "{change:?}");
+    }
+    let pass = Change::revoke_operator("anna");
+    assert!(!Draft::cluster(&pass).is_repeatable(), "the number would be another one");
+}
+
+#[test]
+fn a_cluster_is_founded_once() {
+    let mut meta = Meta::founded();
+    let identity = meta.cluster().identity.unwrap();
+    let again = Change::found(&identity, NodeId(9), &Description::default());
+    assert_eq!(meta.change(&again), Answer::Refused);
+}
+
+#[test]
+fn numbers_of_members_are_never_used_again() {
+    let mut meta = Meta::founded();
+    assert_eq!(meta.join(), Answer::Number(2));
+    let removing = Change::set_standing(NodeId(2), Standing::Removing);
+    assert_eq!(meta.change(&Change::forget(NodeId(2))), Answer::Refused, "it is active");
+    assert_eq!(meta.change(&removing), Answer::Done);
+    assert_eq!(
+        meta.change(&Change::set_standing(NodeId(2), Standing::Active)),
+        Answer::Refused,
+        "a removal is not taken back"
+    );
+    let both = Placement { voters: vec![NodeId(1), NodeId(2)], learners: vec![], reached: false };
+    assert_eq!(meta.change(&Change::place(GroupId(2), &both)), Answer::Done);
+    assert_eq!(meta.change(&Change::forget(NodeId(2))), Answer::Refused, "it has a replica");
+    let one = Placement { voters: vec![NodeId(1)], learners: vec![], reached: false };
+    assert_eq!(meta.change(&Change::place(GroupId(2), &one)), Answer::Done);
+    assert_eq!(meta.change(&Change::forget(NodeId(2))), Answer::Refused, "it may have it still");
+    assert_eq!(meta.change(&Change::reached(GroupId(2), &both)), Answer::Refused);
+    assert_eq!(meta.change(&Change::reached(GroupId(2), &one)), Answer::Done);
+    assert_eq!(meta.change(&Change::forget(NodeId(2))), Answer::Done);
+    assert_eq!(meta.change(&Change::place(GroupId(2), &both)), Answer::Refused, "it is gone");
+    assert_eq!(meta.join(), Answer::Number(3));
+    assert_eq!(meta.change(&Change::set_standing(NodeId(3), Standing::Removing)), Answer::Done);
+    assert_eq!(
+        meta.change(&Change::set_standing(NodeId(1), Standing::Removing)),
+        Answer::Refused,
+        "nobody would be left"
+    );
+}
+
+#[test]
+fn who_outlives_all_others_stays_whatever_was_planned_for_it() {
+    use Standing::{Active, Draining, Removing};
+    let (me, second, third) = (NodeId(1), NodeId(2), NodeId(3));
+    for planned in [
+        [Active, Active, Active],
+        [Draining, Active, Removing],
+        [Removing, Active, Active],
+        [Removing, Removing, Draining],
+    ] {
+        let mut meta = Meta::founded();
+        assert_eq!((meta.join(), meta.join()), (Answer::Number(2), Answer::Number(3)));
+        let shared = Placement { voters: vec![second, me], learners: vec![third], reached: false };
+        for group in [GroupId::META, GroupId::partition(0)] {
+            assert_eq!(meta.change(&Change::place(group, &shared)), Answer::Done);
+        }
+        for (node, standing) in [me, second, third].into_iter().zip(planned) {
+            assert_eq!(meta.change(&Change::set_standing(node, standing)), Answer::Done);
+        }
+        for change in without_others(me, &meta.cluster()) {
+            assert_eq!(meta.change(&change), Answer::Done, "{planned:?}: {change:?}");
+        }
+        let left = meta.cluster().members;
+        let left: Vec<_> = left.iter().map(|(node, member)| (*node, member.standing)).collect();
+        assert_eq!(left, [(me, Active)], "{planned:?}");
+    }
+}
+
+#[test]
+fn a_configuration_follows_the_one_that_it_was_made_from() {
+    let mut meta = Meta::founded();
+    let new = |text: &str| Configuration {
+        files: vec![("config".to_owned(), text.to_owned())],
+        ..Configuration::default()
+    };
+    assert_eq!(meta.change(&Change::configure(0, &new("a"))), Answer::Number(1));
+    assert_eq!(meta.change(&Change::configure(0, &new("b"))), Answer::Refused);
+    for version in 1..60 {
+        let next = Change::configure(version, &new("b"));
+        assert_eq!(meta.change(&next), Answer::Number(version + 1));
+    }
+    let cluster = meta.cluster();
+    assert_eq!(cluster.history.len(), 50);
+    assert_eq!(cluster.history.last().map(|v| v.version), Some(60));
+    assert_eq!(cluster.configuration.map(|c| c.version), Some(60));
+}
+
+#[test]
+fn a_format_is_used_when_all_members_read_it() {
+    let mut meta = Meta::founded();
+    meta.join();
+    assert_eq!(meta.change(&Change::raise_level(2)), Answer::Refused);
+    for node in [1, 2] {
+        let newer = Description { level: 2, ..Description::default() };
+        let nowhere = Change::describe(NodeId(node), &newer);
+        assert_eq!(meta.change(&nowhere), Answer::Refused, "nobody could reach it");
+        let newer = Description { address: "host:1".to_owned(), ..newer };
+        assert_eq!(meta.change(&Change::describe(NodeId(node), &newer)), Answer::Done);
+    }
+    let before = meta.state.clone();
+    assert_eq!(meta.change(&Change::raise_level(2)), Answer::Done);
+    assert_eq!(meta.join(), Answer::Refused, "an old node cannot follow any more");
+    assert_eq!(meta.change(&Change::raise_level(1)), Answer::Refused, "there is no way back");
+
+    // A member that has gone back to its old program since it was described.
+    let (mut old, _) = MetaMachine::reading(ONE);
+    old.opened(&before).unwrap();
+    let mut old = Meta { machine: old, state: before.clone(), ..meta };
+    let met = old.try_propose(Draft::cluster(&Change::raise_level(2))).unwrap_err();
+    let said = met.to_string();
+    assert!(said.starts_with("what the cluster writes is in format 2, and mtad"), "{said}");
+    assert_eq!(old.state, before, "it has changed nothing");
+}
+
+#[test]
+fn a_program_that_is_too_old_or_too_new_does_not_open_the_state() {
+    let mut meta = Meta::new();
+    assert_eq!(meta.change(&Change::raise_level(2)), Answer::Done, "a node alone needs nobody");
+    for (formats, opens) in [(ONE, false), (TWO, true), (Formats { oldest: 3, newest: 4 }, false)] {
+        let (mut machine, _) = MetaMachine::reading(formats);
+        assert_eq!(machine.opened(&meta.state).is_ok(), opens, "{formats:?}");
+    }
+}
+
+#[test]
+fn broken_hosts_are_remembered_for_their_time_and_forgotten_on_request() {
+    let mut meta = Meta::founded();
+    let host = |address: &str, until| BrokenHost {
+        host: address.parse().unwrap(),
+        verifies: false,
+        until: Timestamp(until),
+        name: "mx.example.com".to_owned(),
+        reason: "handshake failure".to_owned(),
+        at: Timestamp(1000),
+    };
+    let first = [host("192.0.2.1:25", 1005), host("192.0.2.2:25", 2000)];
+    assert_eq!(meta.change(&Change::broken_tls(&first)), Answer::Done);
+    assert_eq!(meta.cluster().broken_tls.len(), 2);
+    meta.now = 1500;
+    let third = [host("[2001:db8::1]:25", 2000)];
+    assert_eq!(meta.change(&Change::broken_tls(&third)), Answer::Done);
+    assert_eq!(meta.cluster().broken_tls.len(), 2, "the first has had its time");
+    assert_eq!(meta.change(&Change::forget_broken_tls("192.0.2.2")), Answer::Changed(1));
+    assert_eq!(meta.change(&Change::forget_broken_tls("MX.example.com")), Answer::Changed(1));
+    assert_eq!(meta.change(&Change::forget_broken_tls("*")), Answer::Changed(0));
+}
+
+#[test]
+fn the_newest_ticket_secrets_are_kept() {
+    let mut meta = Meta::founded();
+    for from in 1..=5 {
+        let secret = TicketSecret { secret: [9; 32], from: Timestamp(from) };
+        assert_eq!(meta.change(&Change::add_ticket_secret(&secret)), Answer::Done);
+    }
+    let old = TicketSecret { secret: [9; 32], from: Timestamp(5) };
+    assert_eq!(meta.change(&Change::add_ticket_secret(&old)), Answer::Refused);
+    let kept: Vec<_> = meta.cluster().ticket_secrets.iter().map(|s| s.from.0).collect();
+    assert_eq!(kept, [3, 4, 5]);
+}
+
+/// Something that may be asked of a cluster at any time.
+#[derive(Clone, Debug)]
+enum Ask {
+    Join,
+    Stand(u64, Standing),
+    Forget(u64),
+    Place(u32, Vec<u64>),
+    Reached(u32),
+    Time(u64),
+}
+
+fn ask() -> impl proptest::strategy::Strategy<Value = Ask> {
+    use proptest::prelude::*;
+    let node = 1..6_u64;
+    let standing =
+        prop_oneof![Just(Standing::Active), Just(Standing::Draining), Just(Standing::Removing)];
+    prop_oneof![
+        2 => Just(Ask::Join),
+        3 => (node.clone(), standing).prop_map(|(node, standing)| Ask::Stand(node, standing)),
+        3 => node.clone().prop_map(Ask::Forget),
+        4 => (0..3_u32, proptest::collection::vec(node, 0..4))
+            .prop_map(|(group, nodes)| Ask::Place(group, nodes)),
+        3 => (0..3_u32).prop_map(Ask::Reached),
+        1 => (1..20_u64).prop_map(Ask::Time),
+    ]
+}
+
+proptest::proptest! {
+    #![proptest_config(proptest::prelude::ProptestConfig::with_cases(2000))]
+
+    /// Whatever is asked in whatever order: numbers are given once, placements name members only,
+    /// somebody stays, and a restart reads the same (checked at every step).
+    #[test]
+    fn no_order_of_changes_breaks_the_cluster(asked in proptest::collection::vec(ask(), 1..40)) {
+        let mut meta = Meta::founded();
+        let mut given = std::collections::BTreeSet::from([1]);
+        for ask in asked {
+            match ask {
+                Ask::Join => {
+                    if let Answer::Number(number) = meta.join() {
+                        assert!(given.insert(number), "{number} was given twice");
+                    }
+                }
+                Ask::Stand(node, standing) => {
+                    meta.change(&Change::set_standing(NodeId(node), standing));
+                }
+                Ask::Forget(node) => {
+                    meta.change(&Change::forget(NodeId(node)));
+                }
+                Ask::Place(group, nodes) => {
+                    let voters = nodes.into_iter().map(NodeId).collect();
+                    let placement = Placement { voters, ..Placement::default() };
+                    meta.change(&Change::place(GroupId(group), &placement));
+                }
+                Ask::Reached(group) => {
+                    if let Some(known) = meta.cluster().placement.get(&GroupId(group)) {
+                        meta.change(&Change::reached(GroupId(group), known));
+                    }
+                }
+                Ask::Time(ms) => meta.now += ms,
+            }
+            let cluster = meta.cluster();
+            let known = |node: &NodeId| cluster.members.contains_key(node);
+            for placement in cluster.placement.values() {
+                assert!(!placement.voters.is_empty() && placement.voters.iter().all(known));
+            }
+            assert!(cluster.members.values().any(|m| m.standing != Standing::Removing));
+        }
+    }
+}
+
+#[test]
+fn credentials_are_taken_back_by_name_or_number_and_forgotten_when_they_expire() {
+    let mut meta = Meta::founded();
+    let serial = |n: u8| Serial(vec![n; 4]);
+    let pass = |name: &str, life| OperatorPass {
+        name: name.to_owned(),
+        role: Role::Admin,
+        made_at: Timestamp(1),
+        expires_at: Timestamp(life),
+        revoked_at: None,
+    };
+    let now = meta.now;
+    for (number, name) in [(1, "anna"), (2, "anna"), (3, "ben")] {
+        let add = Change::add_pass(&serial(number), &pass(name, now + 1000));
+        assert_eq!(meta.change(&add), Answer::Done);
+    }
+    let again = Change::add_pass(&serial(1), &pass("eve", now + 1000));
+    assert_eq!(meta.change(&again), Answer::Refused, "numbers are given once");
+    assert_eq!(meta.change(&Change::revoke_serial(&serial(2))), Answer::Changed(1));
+    assert_eq!(meta.change(&Change::revoke_operator("anna")), Answer::Changed(1));
+    assert_eq!(meta.change(&Change::revoke_operator("anna")), Answer::Changed(0));
+    assert_eq!(meta.change(&Change::revoke_operator("")), Answer::Changed(0));
+    let (mut again, view) = MetaMachine::new();
+    again.opened(&meta.state).unwrap();
+    let cluster = view.cluster.borrow().clone();
+    let revoked = [1, 2, 3, 4].map(|number| cluster.is_revoked(&serial(number)));
+    assert_eq!(revoked, [true, true, false, false]);
+    meta.now = now + 2000;
+    let add = Change::add_pass(&serial(4), &pass("cleo", now + 9000));
+    assert_eq!(meta.change(&add), Answer::Done);
+    assert_eq!(meta.view.cluster.borrow().passes.len(), 1);
+}
+
+fn policy(domain: &str, expires_at: u64) -> StsPolicy {
+    StsPolicy {
+        domain: domain.to_owned(),
+        id: "1".to_owned(),
+        text: "version: STSv1".to_owned(),
+        fetched_at: Timestamp(1),
+        expires_at: Timestamp(expires_at),
+    }
+}
+
+#[test]
+fn policies_are_kept_replaced_forgotten_and_expire() {
+    let mut meta = Meta::new();
+    let names =
+        |meta: &Meta| -> Vec<String> { meta.cluster().sts_policies.keys().cloned().collect() };
+    let both = [policy("a.test", 5000), policy("b.test", 2000)];
+    assert_eq!(meta.change(&Change::sts_policies(&both)), Answer::Done);
+    assert_eq!(names(&meta), ["a.test", "b.test"]);
+    let newer = StsPolicy { id: "2".to_owned(), ..policy("a.test", 9000) };
+    meta.change(&Change::sts_policies(std::slice::from_ref(&newer)));
+    assert_eq!(meta.cluster().sts_policies["a.test"], newer);
+    meta.now = 2000;
+    meta.change(&Change::sts_policies(&[policy("c.test", 9000), policy("old.test", 1999)]));
+    assert_eq!(names(&meta), ["a.test", "c.test"]);
+    assert_eq!(meta.change(&Change::forget_sts_policies("b.test")), Answer::Changed(0));
+    assert_eq!(meta.change(&Change::forget_sts_policies("c.test")), Answer::Changed(1));
+    assert_eq!(meta.change(&Change::forget_sts_policies("*")), Answer::Changed(1));
+    assert_eq!(names(&meta), [""; 0]);
+}
+
+#[test]
+fn policies_beyond_the_room_push_out_those_that_end_first() {
+    let mut meta = Meta::new();
+    let large = "x".repeat(5 << 20);
+    for (name, end) in [("a", 3000), ("b", 2000), ("c", 4000), ("d", 5000)] {
+        let large = StsPolicy { text: large.clone(), ..policy(name, end) };
+        meta.change(&Change::sts_policies(&[large]));
+    }
+    let kept: Vec<_> = meta.cluster().sts_policies.keys().cloned().collect();
+    assert_eq!(kept, ["a", "c", "d"]);
+}
+
+const DAY: u64 = 86_400_000;
+
+fn counted(day: u32, domain: &str, successes: u64) -> TlsDay {
+    let policies = vec![TlsPolicyCounts { successes, ..TlsPolicyCounts::default() }];
+    TlsDay { day, domain: domain.to_owned(), policies, ..TlsDay::default() }
+}
+
+impl Meta {
+    fn count(&mut self, node: u64, sequence: u64, days: Vec<TlsDay>) -> Answer {
+        self.change(&Change::tls_counts(NodeId(node), sequence, days))
+    }
+
+    fn successes(&self, day: u32, domain: &str) -> Option<u64> {
+        let row = self.state.rows.get(&(Table::State, super::keys::tls_day(day, domain)))?;
+        let row = TlsDay::decode(row.as_slice()).unwrap();
+        Some(row.policies.iter().map(|policy| policy.successes).sum())
+    }
+
+    fn tls_day(&self, day: u32, domain: &str) -> TlsDay {
+        let row = &self.state.rows[&(Table::State, super::keys::tls_day(day, domain))];
+        TlsDay::decode(row.as_slice()).unwrap()
+    }
+
+    fn report(&self, day: u32, domain: &str) -> Option<ReportState> {
+        self.cluster().tls_days.get(&(day, domain.to_owned())).cloned()
+    }
+}
+
+#[test]
+fn counts_of_all_nodes_are_added_up_and_a_batch_counts_once() {
+    let mut meta = Meta::new();
+    meta.now = 100 * DAY;
+    assert_eq!(meta.count(1, 10, vec![counted(100, "a.test", 2)]), Answer::Done);
+    assert_eq!(meta.count(2, 10, vec![counted(100, "a.test", 3)]), Answer::Done);
+    assert_eq!(meta.count(1, 10, vec![counted(100, "a.test", 2)]), Answer::Number(10));
+    assert_eq!(meta.count(1, 9, vec![counted(100, "a.test", 2)]), Answer::Number(10));
+    assert_eq!(meta.count(1, 11, vec![counted(100, "a.test", 1)]), Answer::Done);
+    assert_eq!(meta.successes(100, "a.test"), Some(6));
+    // Neither a day that is long over, nor one that has not come.
+    meta.count(1, 12, vec![counted(96, "a.test", 1), counted(102, "a.test", 1)]);
+    assert_eq!((meta.successes(96, "a.test"), meta.successes(102, "a.test")), (None, None));
+    meta.now = 105 * DAY;
+    meta.count(1, 13, vec![counted(105, "b.test", 1)]);
+    assert_eq!(meta.report(100, "a.test"), None);
+    assert_eq!(meta.successes(100, "a.test"), None);
+}
+
+#[test]
+fn one_node_sends_the_report_of_a_day_that_is_over() {
+    let mut meta = Meta::new();
+    meta.now = 100 * DAY;
+    meta.count(1, 1, vec![counted(100, "a.test", 2)]);
+    let claim = |node, until, id| {
+        Change::claim_report((100, "a.test"), NodeId(node), Timestamp(until), MessageId(id))
+    };
+    let end = |node| Change::end_report((100, "a.test"), NodeId(node), "sent");
+    assert_eq!(meta.change(&claim(1, u64::MAX, 7)), Answer::Refused, "the day is not over");
+    meta.now = 101 * DAY;
+    assert_eq!(meta.change(&end(1)), Answer::Refused, "nobody has claimed it");
+    assert_eq!(meta.change(&claim(1, 101 * DAY + 10, 7)), Answer::Done);
+    assert_eq!(meta.change(&claim(2, 101 * DAY + 10, 8)), Answer::Refused);
+    meta.now += 10;
+    assert_eq!(meta.change(&claim(2, 102 * DAY, 8)), Answer::Done, "the first one took too long");
+    let row = meta.tls_day(100, "a.test");
+    assert_eq!(row.message_id.as_ref(), 7u128.to_be_bytes(), "the message stays the same");
+    assert_eq!(row.silences, 1, "whether it was sent, the first one has not said");
+    assert_eq!(meta.change(&end(1)), Answer::Refused);
+    let untaken = |node| Change::untaken_report((100, "a.test"), NodeId(node));
+    assert_eq!(meta.change(&untaken(1)), Answer::Refused);
+    assert_eq!(meta.change(&untaken(2)), Answer::Done);
+    assert_eq!(meta.change(&claim(1, 102 * DAY, 9)), Answer::Refused, "not before its time");
+    assert_eq!(meta.change(&claim(2, 102 * DAY, 9)), Answer::Done);
+    assert_eq!(meta.tls_day(100, "a.test").silences, 1);
+    assert_eq!(meta.change(&end(2)), Answer::Done);
+    assert_eq!(meta.change(&claim(1, u64::MAX, 9)), Answer::Refused);
+    let ended = ReportState::Ended { at: Timestamp(meta.now), outcome: "sent".to_owned() };
+    assert_eq!(meta.report(100, "a.test"), Some(ended));
+    assert_eq!(meta.count(1, 2, vec![counted(100, "a.test", 5)]), Answer::Done);
+    assert_eq!(meta.successes(100, "a.test"), Some(2), "what comes late is not counted");
+}
+
+#[test]
+fn an_authority_takes_over_when_all_trust_it_and_goes_when_nobody_needs_it() {
+    let mut meta = Meta::founded();
+    let next = OtherAuthority {
+        certificate_pem: "new".to_owned(),
+        key_pem: Some("new key".to_owned()),
+        bridge_pem: "bridge".to_owned(),
+        since: Timestamp(5),
+    };
+    let told = |meta: &mut Meta, pem: &str| {
+        let trust = trust_mark(pem);
+        let one = Description { address: "a:1".to_owned(), trust, ..Description::default() };
+        assert_eq!(meta.change(&Change::describe(NodeId(1), &one)), Answer::Done);
+    };
+    assert_eq!(meta.change(&Change::switch_authority()), Answer::Refused, "there is no other");
+    assert_eq!(meta.change(&Change::next_authority(&next)), Answer::Done);
+    assert_eq!(meta.change(&Change::next_authority(&next)), Answer::Refused, "one at a time");
+    assert_eq!(meta.change(&Change::switch_authority()), Answer::Refused, "nobody trusts it");
+    assert_eq!(meta.change(&Change::forget_authority()), Answer::Refused, "it is needed");
+    told(&mut meta, "certnewbridge");
+    assert_eq!(meta.change(&Change::switch_authority()), Answer::Done);
+    let identity = meta.cluster().identity.unwrap();
+    assert_eq!(
+        (&*identity.authority_certificate_pem, &*identity.authority_key_pem),
+        ("new", "new key")
+    );
+    let former = identity.other.unwrap();
+    assert_eq!((&*former.certificate_pem, former.key_pem), ("cert", None));
+    assert_eq!(meta.change(&Change::forget_authority()), Answer::Refused, "still in use");
+    told(&mut meta, "newcertbridge");
+    assert_eq!(meta.change(&Change::forget_authority()), Answer::Done);
+    assert_eq!(meta.cluster().identity.unwrap().other, None);
+}
+
+#[test]
+fn cold_virtual_mtas_have_their_number_on_each_day_and_begin_anew_after_a_month() {
+    const DAY: u64 = 86_400_000;
+    let mut meta = Meta::new();
+    for (today, day, domain, given) in [
+        (100, 100, "a", Answer::Number(2)),
+        (100, 100, "a", Answer::Number(0)),
+        (100, 100, "b", Answer::Number(2)),
+        // East of here the next day has begun.
+        (100, 101, "a", Answer::Number(5)),
+        (101, 101, "a", Answer::Number(0)),
+        (101, 103, "a", Answer::Refused),
+        (131, 131, "a", Answer::Number(5)),
+        (131, 131, "b", Answer::Number(2)),
+        (162, 162, "a", Answer::Number(2)),
+    ] {
+        meta.now = today * DAY;
+        let claim = Change::claim_warm_up((domain, "cold"), day, &[2, 5], 9);
+        assert_eq!(meta.change(&claim), given, "{domain} on {day}");
+    }
+    let row = |domain| meta.state.get(Table::State, &keys::warm_up(domain, "cold")).unwrap();
+    assert!(row("a").is_some() && row("b").is_none(), "what is old goes");
+    assert_eq!(meta.cluster().index, 0, "who watches the cluster is not disturbed");
+}
+
+#[test]
+fn zones_and_the_replication_factor_are_stored_from_level_two_on() {
+    let mut meta = Meta::founded();
+    let zoneless = Description { address: "a:1".to_owned(), level: 2, ..Description::default() };
+    let zoned = Description { zone: Some("a".to_owned()), ..zoneless.clone() };
+    let five = Change::set_replication_factor(ReplicationFactor::Five);
+    assert_eq!(meta.change(&Change::describe(NodeId(1), &zoneless)), Answer::Done);
+    let before = meta.state.clone();
+    assert_eq!(meta.change(&Change::describe(NodeId(1), &zoned)), Answer::Done);
+    assert_eq!(meta.change(&five), Answer::Refused);
+    assert_eq!(meta.state, before, "level 1 has the rows that an older program writes");
+
+    assert_eq!(meta.change(&Change::raise_level(2)), Answer::Done);
+    assert_eq!(meta.change(&Change::describe(NodeId(1), &zoned)), Answer::Done);
+    assert_eq!(meta.change(&five), Answer::Done);
+    meta.change(&Change::add_token([7; 32], Timestamp(meta.now + 10), None));
+    let admit = Change::admit([7; 32], [7; 32], "b:1", "b", 2, "").in_zone(Some("b".to_owned()));
+    assert_eq!(meta.change(&admit), Answer::Number(2));
+    let cluster = meta.cluster();
+    let zones: Vec<_> = cluster.members.values().map(|member| member.zone.as_deref()).collect();
+    assert_eq!(zones, [Some("a"), Some("b")]);
+    assert_eq!(cluster.replication_factor, ReplicationFactor::Five);
+}

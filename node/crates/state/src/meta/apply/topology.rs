@@ -1,0 +1,24 @@
+//! Stores the replication factor.
+
+use super::keys;
+use super::members::number;
+use crate::machine::{Answer, Changes, MachineError, Table, View};
+use crate::meta::model::{BadRow, Cluster, ReplicationFactor};
+
+/// Reads the replication factor. A cluster that never set it has no row.
+pub(super) fn open(view: &dyn View, cluster: &mut Cluster) -> Result<(), MachineError> {
+    if let Some(voters) = number(view, keys::REPLICATION_FACTOR)? {
+        let factor = ReplicationFactor::new(voters);
+        cluster.replication_factor = factor.ok_or(BadRow("the replication factor"))?;
+    }
+    Ok(())
+}
+
+/// Sets the replication factor. At level 1 it is refused, as by a program that does not know it.
+pub(super) fn set_factor(cluster: &mut Cluster, voters: u64, changes: &mut dyn Changes) -> Answer {
+    let factor = ReplicationFactor::new(voters).filter(|_| cluster.supports_topology());
+    let Some(factor) = factor else { return Answer::Refused };
+    changes.put(Table::State, keys::REPLICATION_FACTOR, &voters.to_be_bytes());
+    cluster.replication_factor = factor;
+    Answer::Done
+}

@@ -1,0 +1,106 @@
+//! Applies what nodes take of the mail that cold virtual MTAs may send.
+
+use convoy_base::DAYS_MAX;
+use convoy_base::clock::Timestamp;
+use convoy_proto::storage::cluster_change::ClaimWarmUp;
+use convoy_proto::storage::{WarmUp, WarmUpTally};
+use prost::Message;
+
+use super::members::{At, each};
+use super::{decode, keys};
+use crate::machine::{Answer, Changes, MachineError, Table};
+use crate::meta::model::tls::day_of;
+use crate::meta::model::warm_up::give;
+
+/// Pairs of a cold virtual MTA and a domain that are counted; mail to more domains does not go by it.
+const PAIRS: u32 = 100_000;
+/// A pair that was not used for so many days begins anew: receivers have forgotten the address.
+const KEEP_DAYS: u32 = 30;
+/// Bytes of both names.
+const NAMES_BYTES: usize = 1000;
+
+/// Gives a node a part of what is left of the day.
+pub(super) fn claim(
+    at: At,
+    claim: &ClaimWarmUp,
+    changes: &mut dyn Changes,
+) -> Result<Answer, MachineError> {
+    // Where the node is, it may be a day earlier or later. Anything else is a clock that is wrong.
+    let in_time = claim.day.abs_diff(day_of(Timestamp(at.proposed_at))) <= 1;
+    let has_schedule = (1..=DAYS_MAX).contains(&claim.schedule.len());
+    if !in_time || !has_schedule || claim.domain.len() + claim.vmta.len() > NAMES_BYTES {
+        return Ok(Answer::Refused);
+    }
+    let tally = up_to_date(claim.day, changes)?;
+    let key = keys::warm_up(&claim.domain, &claim.vmta);
+    let mut row: WarmUp = match changes.get(Table::State, &key)? {
+        Some(row) => decode(&row)?,
+        None if tally.count >= PAIRS => return Ok(Answer::Refused),
+        None => {
+            put_tally(&WarmUpTally { count: tally.count + 1, ..tally }, changes);
+            let (vmta, domain) = (claim.vmta.clone(), claim.domain.clone());
+            WarmUp { vmta, domain, first_day: claim.day, ..WarmUp::default() }
+        }
+    };
+    let part = give(&mut row, claim);
+    changes.put(Table::State, &key, &row.encode_to_vec());
+    Ok(Answer::Number(part))
+}
+
+/// Was the pair used recently enough to be remembered on this day?
+pub const fn is_kept(row: &WarmUp, today: u32) -> bool {
+    row.day.saturating_add(KEEP_DAYS) >= today
+}
+
+/// Adds a row of a backup, unless there are too many pairs.
+pub(super) fn restore(saved: WarmUp, changes: &mut dyn Changes) -> Result<(), MachineError> {
+    if saved.domain.len() + saved.vmta.len() > NAMES_BYTES {
+        return Ok(());
+    }
+    // Day 0 expires nothing.
+    let tally = up_to_date(0, changes)?;
+    let key = keys::warm_up(&saved.domain, &saved.vmta);
+    let row = match changes.get(Table::State, &key)? {
+        Some(known) => merged(&decode(&known)?, &saved),
+        None if tally.count >= PAIRS => return Ok(()),
+        None => {
+            put_tally(&WarmUpTally { count: tally.count + 1, ..tally }, changes);
+            saved
+        }
+    };
+    changes.put(Table::State, &key, &row.encode_to_vec());
+    Ok(())
+}
+
+/// Two rows of one pair: the earlier start, with the count of the later day, or the higher count of
+/// the same day.
+pub fn merged(known: &WarmUp, saved: &WarmUp) -> WarmUp {
+    let later = if (saved.day, saved.given) > (known.day, known.given) { saved } else { known };
+    WarmUp { first_day: known.first_day.min(saved.first_day), ..later.clone() }
+}
+
+/// The tally on this day. The first claim of a day removes what was not used for long.
+fn up_to_date(day: u32, changes: &mut dyn Changes) -> Result<WarmUpTally, MachineError> {
+    let known = changes.get(Table::State, keys::WARM_UP_TALLY)?;
+    let tally: WarmUpTally = known.map(|row| decode(&row)).transpose()?.unwrap_or_default();
+    if day <= tally.day {
+        return Ok(tally);
+    }
+    let mut old = Vec::new();
+    each(&*changes, keys::WARM_UPS, |key, value| {
+        let row: WarmUp = decode(value)?;
+        if !is_kept(&row, day) {
+            old.push(key.to_vec());
+        }
+        Ok(())
+    })?;
+    old.iter().for_each(|key| changes.delete(Table::State, key));
+    let gone = u32::try_from(old.len()).unwrap_or(u32::MAX);
+    let tally = WarmUpTally { day, count: tally.count.saturating_sub(gone) };
+    put_tally(&tally, changes);
+    Ok(tally)
+}
+
+fn put_tally(tally: &WarmUpTally, changes: &mut dyn Changes) {
+    changes.put(Table::State, keys::WARM_UP_TALLY, &tally.encode_to_vec());
+}

@@ -1,0 +1,114 @@
+//! Possible duplicates: recipients with an attempt whose result is unknown. Format 2 only.
+//!
+//! A mark normally arrives while its recipient is still queued. The recipient then keeps a count of
+//! such attempts, and all its later accounting rows are flagged.
+//!
+//! If the old leader had no time to tell its peers of an attempt, the mark arrives only when that
+//! node restarts, and the new leader may have finished the recipient by then. A tombstone
+//! distinguishes this case from one in which the old leader recorded the result itself. Each term
+//! leaves tombstones for the first recipients that it finishes of those it inherited: interrupted
+//! attempts are due first, so they are among them.
+
+use convoy_base::id::Locator;
+use convoy_proto::storage as proto;
+use prost::Message as _;
+
+use super::partition::{Run, decode};
+use crate::codec;
+use crate::machine::{MachineError, Table};
+use crate::partition::keys;
+
+/// Tombstones that one term leaves at most.
+pub(super) const TOMBSTONES_PER_TERM: u64 = 8192;
+/// Tombstones that a partition keeps; each new one beyond that replaces the oldest.
+pub(super) const TOMBSTONES: u64 = 4 * TOMBSTONES_PER_TERM;
+
+impl Run<'_> {
+    const fn tracks_duplicates(&self) -> bool {
+        self.format >= codec::DUPLICATES_FORMAT
+    }
+
+    /// Records the first entry of each term.
+    pub(super) fn note_term(&mut self, term: u64) {
+        if self.tracks_duplicates() && self.counters.term != term {
+            self.counters.term = term;
+            self.counters.term_first_index = self.index;
+            self.counters.term_first_tombstone = self.counters.tombstones;
+        }
+    }
+
+    /// Counts `attempt` in the row of its recipient, unless the row has it or a later one already.
+    pub(super) fn count_unknown(
+        &mut self,
+        row: &mut proto::RecipientRow,
+        attempt: &proto::UnknownAttempt,
+    ) {
+        let is_new = row.unknown.is_none_or(|old| (old.term, old.at) < (attempt.term, attempt.at));
+        if self.tracks_duplicates() && is_new {
+            self.counters.possible_duplicates += u64::from(row.unknown_attempts == 0);
+            row.unknown_attempts = row.unknown_attempts.saturating_add(1);
+        }
+    }
+
+    /// Adds an accounting row of the recipient `row`, flagged if it is a possible duplicate.
+    pub(super) fn recipient_record(
+        &mut self,
+        row: &proto::RecipientRow,
+        record: &[u8],
+    ) -> Result<(), MachineError> {
+        if row.unknown_attempts == 0 {
+            return self.outbox(record);
+        }
+        self.outbox(&codec::flag_possible_duplicate(record))
+    }
+
+    /// Leaves a tombstone for a finished recipient that an earlier leader may have sent.
+    pub(super) fn leave_tombstone(
+        &mut self,
+        at: Locator,
+        number: u16,
+        row: &proto::RecipientRow,
+    ) -> Result<(), MachineError> {
+        let proto::Counters { term, term_first_index, term_first_tombstone, tombstones, .. } =
+            self.counters;
+        let is_wanted = self.tracks_duplicates()
+            && at.index < term_first_index
+            && row.unknown_attempts == 0
+            && tombstones - term_first_tombstone < TOMBSTONES_PER_TERM;
+        if !is_wanted {
+            return Ok(());
+        }
+        let place = keys::tombstone_place(tombstones % TOMBSTONES);
+        if let Some(oldest) = self.changes.get(Table::State, &place)? {
+            self.changes.delete(Table::State, &oldest);
+        }
+        let key = keys::tombstone(at, number);
+        let tombstone = proto::Tombstone { term, attempts: row.attempts };
+        self.changes.put(Table::State, &key, &tombstone.encode_to_vec());
+        self.changes.put(Table::State, &place, &key);
+        self.counters.tombstones += 1;
+        Ok(())
+    }
+
+    /// Counts an attempt of `term` whose recipient a later leader has finished. True if it counted.
+    pub(super) fn count_finished(
+        &mut self,
+        term: u64,
+        target: &proto::Target,
+    ) -> Result<bool, MachineError> {
+        if !self.tracks_duplicates() {
+            return Ok(false);
+        }
+        let (at, number) = codec::read_target(self.group, target)?;
+        let key = keys::tombstone(at, number);
+        let Some(value) = self.changes.get(Table::State, &key)? else { return Ok(false) };
+        let tombstone: proto::Tombstone = decode(value.as_slice())?;
+        // With more attempts than the sender saw, the result of its attempt may be on record.
+        if tombstone.term <= term || target.attempts != Some(tombstone.attempts) {
+            return Ok(false);
+        }
+        self.changes.delete(Table::State, &key);
+        self.counters.possible_duplicates += 1;
+        Ok(true)
+    }
+}

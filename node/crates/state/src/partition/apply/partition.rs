@@ -1,0 +1,275 @@
+//! The machine of a partition: reads entries, runs their commands, keeps the index current.
+
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, Locator, QueueName};
+use convoy_proto::storage as proto;
+use prost::Message;
+
+use crate::codec::{self, Unreadable};
+use crate::machine::{
+    Answer, BodyPart, Changes, Committed, LiveBodies, Machine, MachineError, Table, View,
+};
+use crate::model::OutboxPosition;
+use crate::partition::index::{Effect, Index};
+use crate::partition::keys;
+use crate::partition::recent_cache::{Fresh, News};
+
+impl From<Unreadable> for MachineError {
+    fn from(error: Unreadable) -> Self {
+        Self::Inconsistent(error.to_string())
+    }
+}
+
+/// Rows of the outbox that are counted at a time.
+const ROWS_PAGE: usize = 1024;
+/// Their bytes.
+const PAGE_BYTES: usize = 4 << 20;
+
+/// Stops the node when `holds` is false.
+pub(super) fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), MachineError> {
+    if holds { Ok(()) } else { Err(MachineError::Inconsistent(what())) }
+}
+
+/// Decodes a row or an entry.
+pub(super) fn decode<M: Message + Default>(bytes: impl Buf) -> Result<M, MachineError> {
+    M::decode(bytes).map_err(|e| MachineError::Inconsistent(e.to_string()))
+}
+
+/// The machine.
+pub struct PartitionMachine {
+    group: GroupId,
+    index: Arc<Index>,
+    fresh: Arc<Fresh>,
+    effects: Vec<Effect>,
+    news: Vec<News>,
+}
+
+impl PartitionMachine {
+    /// A machine that keeps the group's figures in `index`, and what is to be sent next in `fresh`.
+    pub const fn new(group: GroupId, index: Arc<Index>, fresh: Arc<Fresh>) -> Self {
+        Self { group, index, fresh, effects: Vec::new(), news: Vec::new() }
+    }
+}
+
+impl Machine for PartitionMachine {
+    fn opened(&mut self, view: &dyn View) -> Result<(), MachineError> {
+        self.effects.clear();
+        self.news.clear();
+        self.fresh.forget(self.group);
+        self.index.rebuild(self.group, view)
+    }
+
+    fn apply(
+        &mut self,
+        entry: &Committed,
+        changes: &mut dyn Changes,
+    ) -> Result<Vec<Answer>, MachineError> {
+        // What stays encoded is a part of the payload, and no copy.
+        let read: proto::Entry = decode(entry.payload.clone())?;
+        let mut run = Run {
+            group: self.group,
+            index: entry.index,
+            format: entry.format,
+            proposed_at: read.proposed_at,
+            bodies: &entry.bodies,
+            counters: read_counters(changes)?,
+            changes: &mut *changes,
+            fresh: &self.fresh,
+            effects: &mut self.effects,
+            news: &mut self.news,
+            rows: 0,
+        };
+        run.begin_counting()?;
+        run.note_term(entry.term);
+        let mut answers = Vec::with_capacity(read.commands.len());
+        for (slot, command) in (0..).zip(read.commands) {
+            answers.push(run.command(slot, command)?);
+        }
+        let counters = run.counters.encode_to_vec();
+        changes.put(Table::State, keys::COUNTERS, &counters);
+        Ok(answers)
+    }
+
+    fn may_wait(&self) -> bool {
+        true
+    }
+
+    fn written(&mut self) -> Result<(), MachineError> {
+        // First, since the index wakes who reads it.
+        let led = self.index.term(self.group).is_some();
+        self.fresh.record(led, self.news.drain(..));
+        self.index.record(self.group, self.effects.drain(..))
+    }
+
+    fn live_bodies(&self) -> LiveBodies {
+        live_bodies
+    }
+}
+
+fn read_counters(view: &dyn View) -> Result<proto::Counters, MachineError> {
+    match view.get(Table::State, keys::COUNTERS)? {
+        Some(value) => decode(value.as_slice()),
+        None => Ok(proto::Counters::default()),
+    }
+}
+
+/// Bodies of live messages, and pieces of long bodies that are claimed or may still be.
+pub fn live_bodies(view: &dyn View, after: u64, upto: u64) -> Result<Vec<BodyPart>, MachineError> {
+    let (from, to) = (keys::messages_from(after + 1), keys::messages_from(upto + 1));
+    let mut parts = Vec::new();
+    for row in view.scan(Table::Message, &from, &to, usize::MAX)? {
+        let Some(at) = keys::read_message(GroupId::META, &row.key) else { continue };
+        let bodies: proto::MessageBodies = decode(row.value.as_slice())?;
+        for body in &bodies.body {
+            // Pieces from other entries are found below.
+            if body.index == at.index {
+                parts.push(part_of(body)?);
+            }
+        }
+    }
+    for kind in [keys::UNCLAIMED, keys::HELD] {
+        let from = keys::chunk(kind, BodyPart { index: after + 1, part: 0 });
+        let to = keys::chunk(kind, BodyPart { index: upto + 1, part: 0 });
+        for row in view.scan(Table::State, &from, &to, usize::MAX)? {
+            let part = keys::read_chunk(&row.key);
+            parts.push(part.ok_or_else(|| MachineError::Inconsistent("key of a chunk".into()))?);
+        }
+    }
+    parts.sort_unstable();
+    parts.dedup();
+    Ok(parts)
+}
+
+/// The part that a reference names.
+pub(super) fn part_of(body: &proto::BodyRef) -> Result<BodyPart, MachineError> {
+    let part = u16::try_from(body.part)
+        .map_err(|_| MachineError::Inconsistent("number of a body part".to_owned()))?;
+    Ok(BodyPart { index: body.index, part })
+}
+
+/// The commands of one entry, running.
+pub(super) struct Run<'a> {
+    pub(super) group: GroupId,
+    /// Index of the entry.
+    pub(super) index: u64,
+    /// Format of the entry.
+    pub(super) format: u32,
+    /// The proposer's clock.
+    pub(super) proposed_at: u64,
+    /// The body parts that came with the entry.
+    pub(super) bodies: &'a [Bytes],
+    pub(super) changes: &'a mut dyn Changes,
+    pub(super) counters: proto::Counters,
+    pub(super) fresh: &'a Fresh,
+    pub(super) effects: &'a mut Vec<Effect>,
+    pub(super) news: &'a mut Vec<News>,
+    /// Rows of the outbox made by this entry.
+    rows: u16,
+}
+
+impl Run<'_> {
+    fn command(&mut self, slot: u16, command: proto::Command) -> Result<Answer, MachineError> {
+        use proto::command::Kind;
+        let kind = command
+            .kind
+            .ok_or_else(|| MachineError::Inconsistent("a command without a kind".to_owned()))?;
+        match kind {
+            Kind::Submit(submit) => self.submit(slot, submit),
+            Kind::Chunk(chunk) => self.chunk(&chunk),
+            Kind::Report(report) => self.report(slot, report),
+            Kind::Records(records) => {
+                for record in records.records {
+                    self.outbox(&record)?;
+                }
+                Ok(Answer::Done)
+            }
+            Kind::Operation(operation) => self.operate(operation),
+            Kind::OutboxAck(ack) => self.acknowledge(&ack),
+            Kind::Expire(expire) => self.expire(expire.before),
+            Kind::MarkUnknown(unknown) => self.mark_unknown(&unknown),
+            Kind::SwitchChange(_) | Kind::Cluster(_) => {
+                let what = "a partition was given what belongs to the meta group";
+                Err(MachineError::Inconsistent(what.to_owned()))
+            }
+        }
+    }
+
+    /// Adds a row of accounting.
+    pub(super) fn outbox(&mut self, record: &[u8]) -> Result<(), MachineError> {
+        let at = OutboxPosition { index: self.index, n: self.rows };
+        self.changes.insert(Table::Outbox, keys::outbox(at), record.to_vec());
+        self.rows = self.rows.checked_add(1).ok_or_else(|| {
+            MachineError::Inconsistent(format!("entry {} makes too many rows", self.index))
+        })?;
+        self.counters.rows_made += 1;
+        self.effects.push(Effect::Outbox);
+        Ok(())
+    }
+
+    /// A state of an earlier version did not count accounting rows: those that wait are the first.
+    fn begin_counting(&mut self) -> Result<(), MachineError> {
+        if self.counters.since != 0 {
+            return Ok(());
+        }
+        let from = self.changes.get(Table::State, keys::ACKNOWLEDGED)?.unwrap_or_default();
+        self.counters.rows_made = self.count_rows(from, &keys::outbox_end())?;
+        // A new state is complete from the beginning.
+        let is_new = self.counters.accepted_messages == 0;
+        self.counters.since = if is_new { 1 } else { self.proposed_at.max(1) };
+        Ok(())
+    }
+
+    /// Rows of the outbox, counted page by page.
+    fn count_rows(&self, mut from: Vec<u8>, to: &[u8]) -> Result<u64, MachineError> {
+        let mut count = 0;
+        loop {
+            let page = self.changes.page(Table::Outbox, &from, to, ROWS_PAGE, PAGE_BYTES)?;
+            count += page.len() as u64;
+            let bytes: usize = page.iter().map(|row| row.key.len() + row.value.len()).sum();
+            let Some(last) = page.last().filter(|_| page.len() == ROWS_PAGE || bytes >= PAGE_BYTES)
+            else {
+                return Ok(count);
+            };
+            from.clone_from(&last.key);
+            from.push(0);
+        }
+    }
+
+    fn acknowledge(&mut self, ack: &proto::OutboxAck) -> Result<Answer, MachineError> {
+        let n = u16::try_from(ack.n)
+            .map_err(|_| MachineError::Inconsistent("acknowledged position".to_owned()))?;
+        let upto = keys::outbox_after(OutboxPosition { index: ack.index, n });
+        let before = self.changes.get(Table::State, keys::ACKNOWLEDGED)?.unwrap_or_default();
+        if before < upto {
+            self.counters.rows_acknowledged += self.count_rows(before.clone(), &upto)?;
+            self.changes.delete_range(Table::Outbox, &before, &upto);
+            self.changes.put(Table::State, keys::ACKNOWLEDGED, &upto);
+        }
+        Ok(Answer::Done)
+    }
+
+    /// The row of an open recipient.
+    pub(super) fn recipient(
+        &self,
+        at: Locator,
+        number: u16,
+    ) -> Result<Option<proto::RecipientRow>, MachineError> {
+        let value = self.changes.get(Table::Recipient, &keys::recipient(at, number))?;
+        value.map(|value| decode(value.as_slice())).transpose()
+    }
+
+    /// The key of a recipient among those that wait.
+    pub(super) fn due_key(
+        at: Locator,
+        number: u16,
+        row: &proto::RecipientRow,
+    ) -> Result<(QueueName, Vec<u8>), MachineError> {
+        let queue = codec::read_queue_name(row.queue.clone())?;
+        let due = crate::model::Due { at: Timestamp(row.due), locator: at, recipient: number };
+        let key = keys::due(&queue, &due);
+        Ok((queue, key))
+    }
+}

@@ -1,0 +1,219 @@
+//! Recipients come to an end, or wait for the next attempt.
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::Locator;
+use convoy_message::Class;
+use convoy_proto::storage as proto;
+use prost::Message;
+
+use super::partition::{Run, decode, ensure, part_of};
+use crate::codec;
+use crate::machine::{Answer, MachineError, Table};
+use crate::model::Due;
+use crate::partition::index::Effect;
+use crate::partition::keys;
+use crate::partition::recent_cache::News;
+
+impl Run<'_> {
+    /// Records what an attempt did. Recipients that are finished already are passed over; the
+    /// notice is stored unless all were.
+    pub(super) fn report(
+        &mut self,
+        slot: u16,
+        report: proto::Report,
+    ) -> Result<Answer, MachineError> {
+        let at = codec::read_position(self.group, report.message)?;
+        let mut changed = 0;
+        for result in report.results {
+            let number = codec::read_recipient_number(result.recipient)?;
+            if let Some(row) = self.recipient(at, number)? {
+                self.result(at, number, row, result)?;
+                changed += 1;
+            }
+        }
+        if let Some(notice) = report.notice
+            && changed > 0
+        {
+            self.submit(slot, notice)?;
+        }
+        Ok(Answer::Changed(changed))
+    }
+
+    fn result(
+        &mut self,
+        at: Locator,
+        number: u16,
+        row: proto::RecipientRow,
+        result: proto::RecipientResult,
+    ) -> Result<(), MachineError> {
+        let outcome = result
+            .outcome
+            .ok_or_else(|| MachineError::Inconsistent("a result without outcome".to_owned()))?;
+        match codec::read_outcome(outcome.clone())?.class {
+            Class::Delivered => self.counters.delivered += 1,
+            Class::Bounced => self.counters.bounced += 1,
+            Class::Deferred => {
+                let mut next = row.clone();
+                next.due = result.next_due;
+                next.last = Some(outcome);
+                next.unknown = None;
+                if result.counts_as_attempt {
+                    next.attempts += 1;
+                    next.first_attempt_at = next.first_attempt_at.or(Some(self.proposed_at));
+                }
+                match result.moved_to {
+                    Some(queue) => self.move_to(at, number, &row, next, queue)?,
+                    None => self.replace(at, number, &row, &next)?,
+                }
+                return result.record.map_or(Ok(()), |record| self.recipient_record(&row, &record));
+            }
+        }
+        self.leave_tombstone(at, number, &row)?;
+        self.finish(at, number, &row, result.record.as_ref())
+    }
+
+    /// Replaces the state of an open recipient, and its place among those that wait.
+    pub(super) fn replace(
+        &mut self,
+        at: Locator,
+        number: u16,
+        old: &proto::RecipientRow,
+        new: &proto::RecipientRow,
+    ) -> Result<(), MachineError> {
+        self.leave_queue(at, number, old)?;
+        let key = keys::recipient(at, number);
+        self.changes.put(Table::Recipient, &key, &new.encode_to_vec());
+        if !new.held {
+            let (queue, due) = Self::due_key(at, number, new)?;
+            self.changes.put(Table::Due, &due, &[]);
+            self.effects.push(Effect::Due { queue, due: Timestamp(new.due) });
+        }
+        Ok(())
+    }
+
+    /// Lets an open recipient wait in another queue, in the state `new`.
+    fn move_to(
+        &mut self,
+        at: Locator,
+        number: u16,
+        old: &proto::RecipientRow,
+        mut new: proto::RecipientRow,
+        queue: proto::QueueName,
+    ) -> Result<(), MachineError> {
+        new.queue = Some(queue);
+        self.leave_queue(at, number, old)?;
+        let key = keys::recipient(at, number);
+        self.changes.put(Table::Recipient, &key, &new.encode_to_vec());
+        let (queue, due) = Self::due_key(at, number, &new)?;
+        if !new.held {
+            self.changes.put(Table::Due, &due, &[]);
+        }
+        self.effects.push(Effect::Closed {
+            queue: codec::read_queue_name(old.queue.clone())?,
+            job: old.job.clone(),
+            bytes: old.size_bytes,
+        });
+        self.effects.push(Effect::Opened {
+            queue,
+            job: new.job,
+            bytes: new.size_bytes,
+            due: (!new.held).then_some(Due {
+                at: Timestamp(new.due),
+                locator: at,
+                recipient: number,
+            }),
+        });
+        Ok(())
+    }
+
+    /// Whatever changes a recipient begins here. It waits in its queue exactly when it is open and
+    /// not held.
+    fn leave_queue(
+        &mut self,
+        at: Locator,
+        number: u16,
+        row: &proto::RecipientRow,
+    ) -> Result<(), MachineError> {
+        self.news.push(News::Changed(at));
+        let (queue, due) = Self::due_key(at, number, row)?;
+        let waits = self.changes.get(Table::Due, &due)?.is_some();
+        ensure(waits != row.held, || {
+            format!("recipient {number} of {at} in {queue}: held {}, waits {waits}", row.held)
+        })?;
+        if waits {
+            self.changes.delete(Table::Due, &due);
+        }
+        Ok(())
+    }
+
+    /// Ends a recipient, and with the last one the message.
+    pub(super) fn finish(
+        &mut self,
+        at: Locator,
+        number: u16,
+        row: &proto::RecipientRow,
+        record: Option<&Bytes>,
+    ) -> Result<(), MachineError> {
+        self.leave_queue(at, number, row)?;
+        self.changes.delete(Table::Recipient, &keys::recipient(at, number));
+        if let Some(record) = record {
+            self.recipient_record(row, record)?;
+        }
+        self.effects.push(Effect::Closed {
+            queue: codec::read_queue_name(row.queue.clone())?,
+            job: row.job.clone(),
+            bytes: row.size_bytes,
+        });
+        ensure(self.counters.open_recipients > 0, || "no recipient is open".to_owned())?;
+        self.counters.open_recipients -= 1;
+        let count = keys::open_count(at);
+        let Some(open) = self.changes.get(Table::Message, &count)? else {
+            ensure(number == 0, || format!("message {at} had one recipient and ends {number}"))?;
+            return self.finish_message(at);
+        };
+        let open = u32::from_be_bytes(open.try_into().map_err(|_| {
+            MachineError::Inconsistent(format!("number of open recipients of {at}"))
+        })?);
+        ensure(open > 0, || format!("message {at} has no open recipient to finish"))?;
+        if open > 1 {
+            self.changes.put(Table::Message, &count, &(open - 1).to_be_bytes());
+            return Ok(());
+        }
+        self.changes.delete(Table::Message, &count);
+        let (from, to) = keys::recipients(at);
+        let left = self.changes.scan(Table::Recipient, &from, &to, 1)?;
+        ensure(left.is_empty(), || format!("message {at} ends before its recipients"))?;
+        self.finish_message(at)
+    }
+
+    fn finish_message(&mut self, at: Locator) -> Result<(), MachineError> {
+        let key = keys::message(at);
+        let row = self
+            .changes
+            .get(Table::Message, &key)?
+            .ok_or_else(|| MachineError::Inconsistent(format!("message {at} is missing")))?;
+        let belongings: proto::MessageBelongings = decode(row.as_slice())?;
+        self.forget_id(&belongings.envelope.unwrap_or_default().id)?;
+        for body in &belongings.body {
+            let part = part_of(body)?;
+            self.changes.release_body(part);
+            if part.index != at.index {
+                self.changes.delete(Table::State, &keys::chunk(keys::HELD, part));
+            }
+        }
+        self.changes.delete(Table::Message, &key);
+        ensure(self.counters.open_messages > 0, || "no message is open".to_owned())?;
+        self.counters.open_messages -= 1;
+        Ok(())
+    }
+
+    /// The row by which an old message was found by its id; young ones have none.
+    fn forget_id(&mut self, id: &[u8]) -> Result<(), MachineError> {
+        let key = keys::open_id(id);
+        if self.changes.get(Table::Token, &key)?.is_some() {
+            self.changes.delete(Table::Token, &key);
+        }
+        Ok(())
+    }
+}

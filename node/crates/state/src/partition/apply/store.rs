@@ -1,0 +1,209 @@
+//! Messages come in: submissions, pieces of long bodies, and what expires of them.
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::Locator;
+use convoy_proto::storage as proto;
+use prost::Message as _;
+
+use super::partition::{Run, decode, ensure, part_of};
+use crate::codec;
+use crate::machine::{Answer, BodyPart, MachineError, Table};
+use crate::model::Due;
+use crate::partition::index::Effect;
+use crate::partition::keys;
+use crate::partition::recent_cache::{Message, News};
+
+/// Tokens, and pieces, that one command removes at most.
+const EXPIRE_ROWS: usize = 5000;
+
+impl Run<'_> {
+    /// Stores a message, unless its id was accepted lately.
+    pub(super) fn submit(
+        &mut self,
+        slot: u16,
+        mut submit: proto::Submit,
+    ) -> Result<Answer, MachineError> {
+        let envelope: proto::EnvelopeOutline = decode(submit.envelope.clone())?;
+        let at = Locator { group: self.group, index: self.index, slot };
+        let token = keys::token(&envelope.id);
+        if let Some(value) = self.changes.get(Table::Token, &token)? {
+            let earlier: proto::TokenRow = decode(value.as_slice())?;
+            return Ok(Answer::Repeated(codec::read_position(self.group, earlier.message)?));
+        }
+        if !self.claim(&mut submit.body, &envelope.id)? {
+            return Ok(Answer::Refused);
+        }
+        let position = codec::position(at);
+        let row = proto::TokenRow { message: Some(position) };
+        self.changes.insert(Table::Token, token, row.encode_to_vec());
+        let by_age = keys::token_at(self.proposed_at, &envelope.id);
+        self.changes.insert(Table::Token, by_age, Vec::new());
+        for record in &submit.records {
+            self.outbox(record)?;
+        }
+        self.open_recipients(at, envelope)?;
+        let row = proto::MessageRow { envelope: submit.envelope, body: submit.body };
+        self.changes.insert(Table::Message, keys::message(at), row.encode_to_vec());
+        if let Some(body) = self.body_at_hand(&row.body) {
+            // A copy, so that it does not keep the whole entry in memory.
+            let envelope = Bytes::copy_from_slice(&row.envelope);
+            let due = Timestamp(self.proposed_at);
+            self.news.push(News::Stored(at, Message { envelope, due, body }));
+        }
+        self.counters.accepted_messages += 1;
+        self.counters.open_messages += 1;
+        Ok(Answer::Stored(at))
+    }
+
+    fn open_recipients(
+        &mut self,
+        at: Locator,
+        envelope: proto::EnvelopeOutline,
+    ) -> Result<(), MachineError> {
+        let count = u16::try_from(envelope.recipients.len())
+            .map_err(|_| MachineError::Inconsistent("too many recipients".to_owned()))?;
+        ensure(count > 0, || format!("message {at} has no recipients"))?;
+        if count > 1 {
+            let open = u32::from(count).to_be_bytes().to_vec();
+            self.changes.insert(Table::Message, keys::open_count(at), open);
+        }
+        for (number, recipient) in (0..).zip(envelope.recipients) {
+            let row = proto::RecipientRow {
+                due: self.proposed_at,
+                attempts: 0,
+                first_attempt_at: None,
+                last: None,
+                held: false,
+                queue: recipient.queue,
+                size_bytes: envelope.size_bytes,
+                job: envelope.job.clone(),
+                unknown: None,
+                unknown_attempts: 0,
+            };
+            let key = keys::recipient(at, number);
+            self.changes.insert(Table::Recipient, key, row.encode_to_vec());
+            let queue = codec::read_queue_name(row.queue)?;
+            let waits = Due { at: Timestamp(row.due), locator: at, recipient: number };
+            self.changes.insert(Table::Due, keys::due(&queue, &waits), Vec::new());
+            self.effects.push(Effect::Opened {
+                queue,
+                job: row.job,
+                bytes: row.size_bytes,
+                due: Some(waits),
+            });
+        }
+        self.counters.accepted_recipients += u64::from(count);
+        self.counters.open_recipients += u64::from(count);
+        Ok(())
+    }
+
+    /// Checks where the bytes are, and takes pieces that came before. False when one is gone.
+    fn claim(&mut self, body: &mut [proto::BodyRef], id: &[u8]) -> Result<bool, MachineError> {
+        for piece in body.iter_mut() {
+            if piece.index == 0 {
+                piece.index = self.index;
+                self.check_own_part(piece)?;
+            } else if !self.is_unclaimed(part_of(piece)?, id)? {
+                return Ok(false);
+            }
+        }
+        for piece in body.iter() {
+            let part = part_of(piece)?;
+            if part.index != self.index {
+                self.changes.delete(Table::State, &keys::chunk(keys::UNCLAIMED, part));
+                self.changes.put(Table::State, &keys::chunk(keys::HELD, part), &[]);
+            }
+        }
+        Ok(true)
+    }
+
+    fn check_own_part(&self, piece: &proto::BodyRef) -> Result<(), MachineError> {
+        let number = usize::try_from(piece.part).unwrap_or(usize::MAX);
+        let size = self.bodies.get(number).map(|body| body.len() as u64);
+        // An empty part stands for a body that is damaged or lost.
+        ensure(size == Some(piece.size_bytes) || size == Some(0), || {
+            format!("entry {} has no part {number} of {} bytes", self.index, piece.size_bytes)
+        })
+    }
+
+    /// The bytes of a message that came with this entry, or that this node has got a moment ago.
+    fn body_at_hand(&self, body: &[proto::BodyRef]) -> Option<Bytes> {
+        match body {
+            [piece] if piece.index == self.index => {
+                let bytes = self.bodies.get(usize::try_from(piece.part).ok()?)?;
+                (bytes.len() as u64 == piece.size_bytes).then(|| bytes.clone())
+            }
+            [first, ..] => self.fresh.lent(self.group, first),
+            [] => None,
+        }
+    }
+
+    fn is_unclaimed(&self, part: BodyPart, id: &[u8]) -> Result<bool, MachineError> {
+        let Some(row) = self.changes.get(Table::State, &keys::chunk(keys::UNCLAIMED, part))? else {
+            return Ok(false);
+        };
+        Ok(decode::<proto::ChunkRow>(row.as_slice())?.message_id == id)
+    }
+
+    /// Keeps a piece of a long body for the submission that will claim it.
+    pub(super) fn chunk(&mut self, chunk: &proto::Chunk) -> Result<Answer, MachineError> {
+        let mut piece = chunk
+            .body
+            .ok_or_else(|| MachineError::Inconsistent("a chunk without a body".to_owned()))?;
+        self.check_own_part(&piece)?;
+        piece.index = self.index;
+        let row =
+            proto::ChunkRow { proposed_at: self.proposed_at, message_id: chunk.message_id.clone() };
+        let part = part_of(&piece)?;
+        let key = keys::chunk(keys::UNCLAIMED, part);
+        self.changes.put(Table::State, &key, &row.encode_to_vec());
+        Ok(Answer::Piece(part))
+    }
+
+    /// Lets a token go. A message that is still open is found by its id from then on by a row of
+    /// another kind, which goes with the message.
+    fn forget_token(&mut self, id: &[u8]) -> Result<(), MachineError> {
+        let token = keys::token(id);
+        if let Some(value) = self.changes.get(Table::Token, &token)? {
+            let row: proto::TokenRow = decode(value.as_slice())?;
+            let at = codec::read_position(self.group, row.message)?;
+            if self.changes.get(Table::Message, &keys::message(at))?.is_some() {
+                self.changes.put(Table::Token, &keys::open_id(id), &value);
+            }
+        }
+        self.changes.delete(Table::Token, &token);
+        Ok(())
+    }
+
+    /// Forgets tokens and unclaimed pieces that are older than `before`, some thousands at most;
+    /// answers how many.
+    pub(super) fn expire(&mut self, before: u64) -> Result<Answer, MachineError> {
+        let (from, to) = keys::tokens_before(before);
+        let old = self.changes.scan(Table::Token, &from, &to, EXPIRE_ROWS)?;
+        if let (Some(first), Some(last)) = (old.first(), old.last()) {
+            let mut end = last.key.clone();
+            end.push(0);
+            let start = first.key.clone();
+            self.changes.delete_range(Table::Token, &start, &end);
+        }
+        for row in &old {
+            let id = keys::read_token_at(&row.key)
+                .ok_or_else(|| MachineError::Inconsistent("key of a token".to_owned()))?;
+            self.forget_token(id)?;
+        }
+        let mut forgotten = old.len() as u64;
+        // Pieces are in the order of their entries, and thereby roughly of their age.
+        let (from, to) = ([keys::UNCLAIMED], [keys::UNCLAIMED + 1]);
+        for row in self.changes.scan(Table::State, &from, &to, EXPIRE_ROWS)? {
+            let part = keys::read_chunk(&row.key)
+                .ok_or_else(|| MachineError::Inconsistent("key of a chunk".to_owned()))?;
+            if decode::<proto::ChunkRow>(row.value.as_slice())?.proposed_at < before {
+                self.changes.delete(Table::State, &row.key);
+                self.changes.release_body(part);
+                forgotten += 1;
+            }
+        }
+        Ok(Answer::Changed(forgotten))
+    }
+}

@@ -1,0 +1,5 @@
+//! Tests of the partition state machine.
+
+mod duplicates;
+mod model;
+mod table;

@@ -1,0 +1,418 @@
+//! Figures of queues and jobs, and who waits for news of them.
+//!
+//! Everything here can be rebuilt from the rows: at start and after a snapshot by reading all
+//! open recipients once, afterwards by what entries changed. Memory grows with the number of
+//! queues and jobs, not with the number of messages.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::AtomicU64;
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, QueueName};
+use convoy_proto::storage as proto;
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::sync::Notify;
+
+use crate::codec;
+use crate::command::ENTRY_COMMANDS;
+use crate::machine::{MachineError, Table, View};
+use crate::model::{Arrivals, Due, QueueFigures, Wake};
+
+/// Recipients read at a time when the figures are rebuilt.
+const PAGE: usize = 4096;
+/// New recipients of a queue that are told one by one. More than those of a full entry are read.
+const ARRIVALS_MAX: usize = ENTRY_COMMANDS;
+
+/// What an entry changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// A recipient came in; `due` unless it is held.
+    Opened { queue: QueueName, job: String, bytes: u64, due: Option<Due> },
+    /// A recipient was finished.
+    Closed { queue: QueueName, job: String, bytes: u64 },
+    /// A recipient waits for another time.
+    Due { queue: QueueName, due: Timestamp },
+    /// The outbox has a new row.
+    Outbox,
+}
+
+/// Figures of one group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Figures {
+    pub queues: HashMap<QueueName, QueueFigures>,
+    pub jobs: HashMap<String, QueueFigures>,
+}
+
+/// Why somebody looks at a queue.
+struct Reason {
+    due: Timestamp,
+    is_new: bool,
+    arrivals: Option<Arrivals>,
+}
+
+impl Reason {
+    /// Nothing yet, in this term.
+    const fn new(term: u64) -> Self {
+        let arrivals = Some(Arrivals { term, rows: Vec::new() });
+        Self { due: Timestamp(u64::MAX), is_new: false, arrivals }
+    }
+
+    /// There is something at `due`: this recipient, if it is new.
+    fn add(&mut self, due: Timestamp, arrival: Option<Due>) {
+        self.due = due.min(self.due);
+        self.is_new |= arrival.is_some();
+        let known = self.arrivals.take().filter(|known| known.rows.len() < ARRIVALS_MAX);
+        self.arrivals = known.zip(arrival).map(|(mut known, arrival)| {
+            known.rows.push(arrival);
+            known
+        });
+    }
+}
+
+#[derive(Default)]
+struct Inner {
+    groups: BTreeMap<GroupId, Figures>,
+    led: BTreeMap<GroupId, u64>,
+    /// Led, but about to be handed over: no new work is taken from them.
+    retired: BTreeMap<GroupId, u64>,
+    wakes: HashMap<(GroupId, QueueName), Reason>,
+}
+
+/// Figures of all groups of this node.
+#[derive(Default)]
+pub struct Index {
+    inner: Mutex<Inner>,
+    woken: Notify,
+    outbox: Notify,
+    /// Recipients marked since the start, since nobody knows what came of their last attempt.
+    pub unknown: AtomicU64,
+}
+
+impl Index {
+    /// Reads a group's figures anew.
+    pub(crate) fn rebuild(&self, group: GroupId, view: &dyn View) -> Result<(), MachineError> {
+        let mut count = Count::default();
+        let mut from = Vec::new();
+        // Keys have twelve bytes.
+        let end = [u8::MAX; 13];
+        loop {
+            let rows = view.scan(Table::Recipient, &from, &end, PAGE)?;
+            let Some(last) = rows.last() else { break };
+            from.clone_from(&last.key);
+            from.push(0);
+            for row in &rows {
+                count.add(&row.value)?;
+            }
+        }
+        let figures = count.figures()?;
+        let mut inner = self.inner.lock();
+        inner.groups.insert(group, figures);
+        if inner.led.contains_key(&group) {
+            inner.wake_all(group);
+            self.woken.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Counts what entries changed.
+    pub(crate) fn record(
+        &self,
+        group: GroupId,
+        effects: impl Iterator<Item = Effect>,
+    ) -> Result<(), MachineError> {
+        let (mut woken, mut outbox) = (false, false);
+        {
+            let mut inner = self.inner.lock();
+            let led = inner.led.get(&group).copied();
+            let Inner { groups, wakes, .. } = &mut *inner;
+            let figures = groups.entry(group).or_default();
+            for effect in effects {
+                outbox |= effect == Effect::Outbox;
+                let arrival = match &effect {
+                    Effect::Opened { due, .. } => due.clone(),
+                    Effect::Closed { .. } | Effect::Due { .. } | Effect::Outbox => None,
+                };
+                if let Some((queue, due)) = figures.add(effect)?
+                    && let Some(term) = led
+                {
+                    woken = true;
+                    let reason = wakes.entry((group, queue));
+                    reason.or_insert_with(|| Reason::new(term)).add(due, arrival);
+                }
+            }
+        }
+        if woken {
+            self.woken.notify_one();
+        }
+        if outbox {
+            self.outbox.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Groups that this node leads, with their terms.
+    pub fn led(&self) -> Vec<(GroupId, u64)> {
+        self.inner.lock().led.iter().map(|(group, term)| (*group, *term)).collect()
+    }
+
+    /// The term in which this node leads `group`, if it does.
+    pub fn term(&self, group: GroupId) -> Option<u64> {
+        let inner = self.inner.lock();
+        inner.led.get(&group).or_else(|| inner.retired.get(&group)).copied()
+    }
+
+    /// Is it being handed over?
+    pub fn is_retired(&self, group: GroupId) -> bool {
+        self.inner.lock().retired.contains_key(&group)
+    }
+
+    /// This node leads in `term`, and all that was committed before is applied.
+    pub fn gained(&self, group: GroupId, term: u64) {
+        self.lead(&mut self.inner.lock(), group, term);
+    }
+
+    /// This node does not lead any more.
+    pub fn lost(&self, group: GroupId) {
+        let mut inner = self.inner.lock();
+        inner.led.remove(&group);
+        inner.retired.remove(&group);
+        inner.wakes.retain(|(of, _), _| *of != group);
+    }
+
+    /// Takes no new work from a group. False when it is not led here, or has not begun to be.
+    pub fn retire(&self, group: GroupId) -> bool {
+        let mut inner = self.inner.lock();
+        if let Some(term) = inner.led.remove(&group) {
+            inner.retired.insert(group, term);
+            inner.wakes.retain(|(of, _), _| *of != group);
+        }
+        inner.retired.contains_key(&group)
+    }
+
+    /// Takes work from a group again that was not handed over after all.
+    pub fn resume(&self, group: GroupId) {
+        // Under one lock: a group that is lost at this moment must not come back.
+        let mut inner = self.inner.lock();
+        if let Some(term) = inner.retired.get(&group).copied() {
+            self.lead(&mut inner, group, term);
+        }
+    }
+
+    fn lead(&self, inner: &mut Inner, group: GroupId, term: u64) {
+        inner.retired.remove(&group);
+        inner.led.insert(group, term);
+        inner.wake_all(group);
+        self.woken.notify_one();
+        self.outbox.notify_one();
+    }
+
+    /// Waits for queues with new work and takes them.
+    pub async fn wakes(&self) -> Vec<Wake> {
+        loop {
+            let wakes = std::mem::take(&mut self.inner.lock().wakes);
+            if !wakes.is_empty() {
+                let wake = |((group, queue), reason)| {
+                    let Reason { due, is_new, arrivals } = reason;
+                    Wake { group, queue, due, is_new, arrivals }
+                };
+                return wakes.into_iter().map(wake).collect();
+            }
+            self.woken.notified().await;
+        }
+    }
+
+    /// Waits until some outbox has new rows.
+    pub async fn outbox_changed(&self) {
+        self.outbox.notified().await;
+    }
+
+    /// Open recipients in all replicas of this node.
+    pub fn recipients(&self) -> u64 {
+        let inner = self.inner.lock();
+        let queues = inner.groups.values().flat_map(|figures| figures.queues.values());
+        queues.map(|figures| figures.recipients).sum()
+    }
+
+    /// Figures per queue over the groups that this node leads, in order of the names.
+    pub fn queues(&self) -> Vec<(QueueName, QueueFigures)> {
+        self.sum(|figures| &figures.queues)
+    }
+
+    /// Figures per job, likewise.
+    pub fn jobs(&self) -> Vec<(String, QueueFigures)> {
+        self.sum(|figures| &figures.jobs)
+    }
+
+    fn sum<K: Ord + Clone>(
+        &self,
+        of: impl Fn(&Figures) -> &HashMap<K, QueueFigures>,
+    ) -> Vec<(K, QueueFigures)> {
+        let copy = |figures: &Figures| {
+            let parts = of(figures).iter();
+            parts.map(|(key, part)| (key.clone(), *part)).collect::<Vec<_>>()
+        };
+        let mut sums: BTreeMap<K, QueueFigures> = BTreeMap::new();
+        for (group, _) in self.led() {
+            // Entries cannot be counted meanwhile, so the lock is held for one group at a time.
+            let parts = self.inner.lock().groups.get(&group).map(copy).unwrap_or_default();
+            for (key, part) in parts {
+                let sum = sums.entry(key).or_default();
+                sum.recipients += part.recipients;
+                sum.bytes += part.bytes;
+                sum.next_due = earlier(sum.next_due, part.next_due);
+            }
+        }
+        sums.into_iter().collect()
+    }
+
+    /// Corrects a queue's next due time after a look at the rows: entries only ever make it
+    /// earlier.
+    pub fn saw_due(&self, group: GroupId, queue: &QueueName, due: Timestamp) {
+        let mut inner = self.inner.lock();
+        if let Some(figures) = inner.groups.get_mut(&group).and_then(|g| g.queues.get_mut(queue)) {
+            figures.next_due = Some(due);
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn figures(&self, group: GroupId) -> Figures {
+        self.inner.lock().groups.get(&group).cloned().unwrap_or_default()
+    }
+}
+
+impl Inner {
+    /// Wakes every queue of a group that has something.
+    fn wake_all(&mut self, group: GroupId) {
+        let Some(figures) = self.groups.get(&group) else { return };
+        for (queue, figures) in &figures.queues {
+            let due = figures.next_due.unwrap_or_default();
+            let reason = self.wakes.entry((group, queue.clone()));
+            // Nothing is told one by one, so that the term does not matter.
+            reason.or_insert_with(|| Reason::new(0)).add(due, None);
+        }
+    }
+}
+
+fn earlier(a: Option<Timestamp>, b: Option<Timestamp>) -> Option<Timestamp> {
+    match (a, b) {
+        (Some(a), Some(b)) => Some(a.min(b)),
+        (Some(one), None) | (None, Some(one)) => Some(one),
+        (None, None) => None,
+    }
+}
+
+/// Figures while rows are counted: names stay as they are in the rows, and are read once.
+#[derive(Default)]
+struct Count {
+    queues: HashMap<Bytes, QueueFigures>,
+    jobs: HashMap<Bytes, QueueFigures>,
+}
+
+impl Count {
+    fn add(&mut self, row: &[u8]) -> Result<(), MachineError> {
+        let row = proto::RecipientFigures::decode(row).map_err(unreadable)?;
+        let due = (!row.held).then_some(Timestamp(row.due));
+        open(&mut self.queues, row.queue, row.size_bytes, due);
+        if !row.job.is_empty() {
+            open(&mut self.jobs, row.job, row.size_bytes, due);
+        }
+        Ok(())
+    }
+
+    fn figures(self) -> Result<Figures, MachineError> {
+        let queue = |(name, figures): (Bytes, _)| {
+            let name = proto::QueueName::decode(name).map_err(unreadable)?;
+            Ok((codec::read_queue_name(Some(name))?, figures))
+        };
+        let job = |(name, figures): (Bytes, _)| {
+            let name = std::str::from_utf8(&name).map_err(unreadable)?;
+            Ok((name.to_owned(), figures))
+        };
+        Ok(Figures {
+            queues: self.queues.into_iter().map(queue).collect::<Result<_, MachineError>>()?,
+            jobs: self.jobs.into_iter().map(job).collect::<Result<_, MachineError>>()?,
+        })
+    }
+}
+
+fn unreadable(error: impl std::fmt::Display) -> MachineError {
+    MachineError::Inconsistent(format!("row of a recipient: {error}"))
+}
+
+impl Figures {
+    /// Counts one effect; gives the queue that has new work.
+    fn add(&mut self, effect: Effect) -> Result<Option<(QueueName, Timestamp)>, MachineError> {
+        match effect {
+            Effect::Opened { queue, job, bytes, due } => {
+                let due = due.map(|due| due.at);
+                open(&mut self.queues, queue.clone(), bytes, due);
+                if !job.is_empty() {
+                    open(&mut self.jobs, job, bytes, due);
+                }
+                Ok(due.map(|due| (queue, due)))
+            }
+            Effect::Closed { queue, job, bytes } => {
+                close(&mut self.queues, queue, bytes)?;
+                if !job.is_empty() {
+                    close(&mut self.jobs, job, bytes)?;
+                }
+                Ok(None)
+            }
+            Effect::Due { queue, due } => {
+                if let Some(figures) = self.queues.get_mut(&queue) {
+                    figures.next_due = earlier(figures.next_due, Some(due));
+                }
+                Ok(Some((queue, due)))
+            }
+            Effect::Outbox => Ok(None),
+        }
+    }
+}
+
+fn open<K: std::hash::Hash + Eq>(
+    all: &mut HashMap<K, QueueFigures>,
+    key: K,
+    bytes: u64,
+    due: Option<Timestamp>,
+) {
+    let figures = all.entry(key).or_default();
+    figures.recipients += 1;
+    figures.bytes += bytes;
+    figures.next_due = earlier(figures.next_due, due);
+}
+
+fn close<K: std::hash::Hash + Eq + std::fmt::Debug>(
+    all: &mut HashMap<K, QueueFigures>,
+    key: K,
+    bytes: u64,
+) -> Result<(), MachineError> {
+    let counted = |figures: &QueueFigures| figures.recipients > 0 && figures.bytes >= bytes;
+    let Some(figures) = all.get_mut(&key).filter(|figures| counted(figures)) else {
+        return Err(MachineError::Inconsistent(format!("{key:?} ends more than it has")));
+    };
+    figures.recipients -= 1;
+    figures.bytes -= bytes;
+    if figures.recipients == 0 {
+        all.remove(&key);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_group_that_has_begun_to_be_led_is_retired() {
+        let (index, group) = (Index::default(), GroupId::partition(0));
+        assert!(!index.retire(group));
+        index.gained(group, 3);
+        assert!(index.retire(group) && index.is_retired(group));
+        index.resume(group);
+        assert_eq!(index.led(), [(group, 3)]);
+        index.lost(group);
+        assert!(!index.retire(group));
+    }
+}

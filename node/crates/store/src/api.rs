@@ -1,0 +1,11 @@
+//! The implementation of the traits of `convoy_state::api` by `Queue`.
+
+mod audit;
+mod dequeue;
+mod export;
+mod in_doubt;
+mod inspect;
+pub(crate) mod meta;
+pub(crate) mod reads;
+pub(crate) mod status;
+pub(crate) mod submit;

@@ -1,0 +1,287 @@
+//! The way out: the doors of delivery, of the streamer and of the collector.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, Locator, QueueName};
+use convoy_message::Record;
+use convoy_state::api::{Outbox, Propose, ReportError, Work};
+use convoy_state::codec::entry_size::{self, MAX_ENTRY_BYTES};
+use convoy_state::command::{Draft, ENTRY_ROWS, Proposal};
+use convoy_state::machine::MachineError;
+use convoy_state::meta::model::Cluster;
+use convoy_state::model::{
+    BodyFault, Due, Operation, OutboxPosition, OutboxRow, Report, Start, Stored, Submission,
+    Switches, Target, Wake, Whole,
+};
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+
+use super::reads::State;
+use crate::proposer::{Failure, When};
+use crate::queue::Queue;
+use crate::raft::group::ProposeError;
+
+/// A report or operation fails because another node is responsible now, this node stops, or it is
+/// too large. In doubt the next leader finds out.
+pub(crate) const fn report_error(failure: Failure) -> ReportError {
+    match failure {
+        Failure::NotLeader | Failure::Unknown | Failure::Busy => ReportError::LostLeadership,
+        Failure::Stopping => ReportError::Stopping,
+        Failure::TooLarge => ReportError::TooLarge,
+    }
+}
+
+impl Queue {
+    /// Reads the state of a partition; after a failure the default, and the node stops.
+    pub(crate) async fn read<T: Default + Send + 'static>(
+        &self,
+        group: GroupId,
+        read: impl FnOnce(&State<'_>) -> Result<T, MachineError> + Send + 'static,
+    ) -> T {
+        let Some(member) = self.members.get(&group) else { return T::default() };
+        let epoch = member.epoch.load(Ordering::Acquire);
+        let read = self.reader.read(move |db| read(&State::new(db, group, epoch)));
+        read.await.unwrap_or_else(|error| self.read_failed(&error))
+    }
+
+    /// A queue was read from its start: its first row is its next.
+    fn saw(&self, group: GroupId, queue: &QueueName, from: Start, due: &[Due]) {
+        if from == Start::default()
+            && let Some(first) = due.first()
+        {
+            self.index.saw_due(group, queue, first.at);
+        }
+    }
+}
+
+impl Work for Queue {
+    fn led(&self) -> Vec<(GroupId, u64)> {
+        let mut led = self.index.led();
+        led.retain(|(group, _)| group.is_partition());
+        led
+    }
+
+    fn wakes(&self) -> BoxFuture<'_, Vec<Wake>> {
+        Box::pin(self.index.wakes())
+    }
+
+    fn due(
+        &self,
+        group: GroupId,
+        queue: QueueName,
+        from: Timestamp,
+        now: Timestamp,
+        limit: usize,
+    ) -> BoxFuture<'_, Vec<Due>> {
+        Box::pin(async move {
+            let (of, from) = (queue.clone(), Start::from(from));
+            let due = self.read(group, move |state| state.due(&of, from, now, limit)).await;
+            self.saw(group, &queue, from, &due);
+            due
+        })
+    }
+
+    fn due_page(
+        &self,
+        group: GroupId,
+        queue: QueueName,
+        from: Start,
+        now: Timestamp,
+        limit: usize,
+    ) -> BoxFuture<'_, (Vec<Due>, Option<Timestamp>)> {
+        Box::pin(async move {
+            let of = queue.clone();
+            let read = self.read(group, move |state| {
+                let due = state.due(&of, from, now, limit)?;
+                let after = now.0.checked_add(1).filter(|_| due.len() < limit);
+                let later = match after {
+                    Some(after) => state.due(&of, Timestamp(after), Timestamp(u64::MAX), 1)?,
+                    None => Vec::new(),
+                };
+                Ok((due, later.first().map(|due| due.at)))
+            });
+            let (due, later) = read.await;
+            self.saw(group, &queue, from, &due);
+            (due, later)
+        })
+    }
+
+    fn first_received(&self, group: GroupId) -> BoxFuture<'_, Option<Timestamp>> {
+        Box::pin(self.first(group))
+    }
+
+    fn load(&self, locator: Locator) -> BoxFuture<'_, Option<Stored>> {
+        Box::pin(self.read(locator.group, move |state| state.message(locator)))
+    }
+
+    fn body(&self, locator: Locator) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(self.read_body(locator))
+    }
+
+    fn body_fault(&self, locator: Locator) -> Option<BodyFault> {
+        self.faults.of(locator)
+    }
+
+    fn whole(&self, locator: Locator, max_bytes: u64) -> BoxFuture<'_, Option<Whole>> {
+        match self.fresh.take(locator) {
+            Some(Ok((stored, body))) => {
+                return Box::pin(std::future::ready(Some(Whole { stored, body: Some(body) })));
+            }
+            Some(Err(error)) => {
+                return Box::pin(std::future::ready(self.read_failed(&error.into())));
+            }
+            None => {}
+        }
+        Box::pin(async move {
+            let read = self.read(locator.group, move |state| state.whole(locator, max_bytes));
+            let mut whole = read.await?;
+            if whole.body.is_none() && whole.stored.envelope.size_bytes <= max_bytes {
+                // The body is damaged: this waits for its repair, and records the fault.
+                whole.body = self.read_body(locator).await;
+            }
+            Some(whole)
+        })
+    }
+
+    fn may_send(&self, group: GroupId, term: u64) -> bool {
+        self.members.get(&group).is_some_and(|member| member.group.may_send(term))
+    }
+
+    fn may_begin(&self, group: GroupId, term: u64) -> bool {
+        !self.index.is_retired(group) && self.may_send(group, term)
+    }
+
+    fn is_responsible(&self, group: GroupId, term: u64) -> bool {
+        self.index.term(group) == Some(term)
+    }
+
+    fn report<'a>(
+        &'a self,
+        term: u64,
+        report: &'a Report,
+    ) -> BoxFuture<'a, Result<(), ReportError>> {
+        Box::pin(async move {
+            let group = report.locator.group;
+            let pieces = async |mail: &Submission| {
+                let id = mail.envelope.id;
+                let stored = self.store_pieces(group, id, &mail.body, Some(term));
+                stored.await.map_err(report_error)
+            };
+            if let Some(notice) = report.before_results() {
+                let draft = Draft::submit(notice, pieces(notice).await?).in_term(term);
+                let told = self.propose(group, draft, When::Applied).await;
+                told.map_err(report_error)?;
+            }
+            let pieces = match report.with_results() {
+                Some(mail) => pieces(mail).await?,
+                None => None,
+            };
+            let draft = Draft::report(report, pieces).in_term(term);
+            // Whoever reads after this must not find the recipient once more.
+            let told = self.propose(group, draft, When::Applied).await;
+            told.map(drop).map_err(report_error)
+        })
+    }
+
+    fn hold<'a>(&'a self, term: u64, report: &'a Report) -> BoxFuture<'a, Result<(), ReportError>> {
+        Box::pin(async move {
+            let locator = report.locator;
+            let target = |recipient| Target { locator, recipient, record: None };
+            let targets = report.results.iter().map(|result| target(result.recipient)).collect();
+            // The hold comes first: if only that is committed, the message is not sent again.
+            let hold = Draft::operation(&Operation::Hold { targets, held: true });
+            for draft in [hold, Draft::report(report, None)] {
+                let told = self.propose(locator.group, draft.in_term(term), When::Applied).await;
+                told.map_err(report_error)?;
+            }
+            Ok(())
+        })
+    }
+
+    fn record(
+        &self,
+        group: GroupId,
+        records: Vec<Record>,
+    ) -> BoxFuture<'_, Result<(), ReportError>> {
+        Box::pin(async move {
+            for part in entry_size::runs(records, ENTRY_ROWS, entry_size::record_bytes) {
+                let told = self.propose(group, Draft::records(&part), When::Committed).await;
+                told.map_err(report_error)?;
+            }
+            Ok(())
+        })
+    }
+
+    fn switches(&self) -> watch::Receiver<Switches> {
+        self.meta.switches.clone()
+    }
+
+    fn restraints(&self) -> watch::Receiver<Arc<Cluster>> {
+        self.meta.cluster.clone()
+    }
+}
+
+impl Outbox for Queue {
+    fn led(&self) -> Vec<GroupId> {
+        Work::led(self).into_iter().map(|(group, _)| group).collect()
+    }
+
+    fn changed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.index.outbox_changed())
+    }
+
+    fn rows(
+        &self,
+        group: GroupId,
+        after: OutboxPosition,
+        limit: usize,
+    ) -> BoxFuture<'_, Vec<OutboxRow>> {
+        Box::pin(self.read(group, move |state| state.outbox(after, limit)))
+    }
+
+    fn acknowledge(
+        &self,
+        group: GroupId,
+        upto: OutboxPosition,
+    ) -> BoxFuture<'_, Result<(), ReportError>> {
+        Box::pin(async move {
+            let told = self.propose(group, Draft::acknowledge(upto), When::Committed).await;
+            told.map(drop).map_err(report_error)
+        })
+    }
+}
+
+impl Propose for Queue {
+    fn leads(&self, group: GroupId) -> Option<u64> {
+        self.index.term(group)
+    }
+
+    fn propose(&self, group: GroupId, payload: Bytes) -> BoxFuture<'_, Result<u64, ReportError>> {
+        Box::pin(async move {
+            if self.stopping.load(Ordering::Acquire) {
+                return Err(ReportError::Stopping);
+            }
+            if payload.len() > MAX_ENTRY_BYTES {
+                let bytes = payload.len();
+                tracing::error!(
+                    "refused an entry of {bytes} bytes for {group}: too large to replicate"
+                );
+                return Err(ReportError::TooLarge);
+            }
+            let member = self.members.get(&group).ok_or(ReportError::LostLeadership)?;
+            let error = |error| match error {
+                ProposeError::NotLeader | ProposeError::Discarded => ReportError::LostLeadership,
+                ProposeError::Stopped => ReportError::Stopping,
+            };
+            let proposal = Proposal { format: self.format(), payload, bodies: Vec::new() };
+            let term = self.leads(group).ok_or(ReportError::LostLeadership)?;
+            let mut proposed = member.group.propose(Some(term), proposal).await.map_err(error)?;
+            let id = proposed.committed().await.map_err(error)?;
+            proposed.applied().await.map_err(error)?;
+            Ok(id.index)
+        })
+    }
+}

@@ -1,0 +1,158 @@
+//! The door of the meta group, and who leads what.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, NodeId};
+use convoy_proto::storage as proto;
+use convoy_state::api::{Groups, Meta, Peers, ReportError};
+use convoy_state::command::Draft;
+use convoy_state::machine::{Answer, MachineError, Row, Table};
+use convoy_state::meta::apply::keys;
+use convoy_state::meta::model::tls::TlsDay;
+use convoy_state::meta::model::warm_up::WarmUp;
+use convoy_state::meta::model::{Change, Changed, Cluster, Configuration, Placement};
+use convoy_state::model::{GroupFigures, Moved};
+use futures_util::future::BoxFuture;
+use prost::Message as _;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use super::dequeue::report_error;
+use crate::proposer::When;
+use crate::queue::Queue;
+use crate::raft::membership;
+
+/// Where the members of a cluster are.
+pub(crate) fn addresses(cluster: &Cluster) -> BTreeMap<NodeId, String> {
+    let members = cluster.members.iter();
+    members.map(|(node, member)| (*node, member.address.clone())).collect()
+}
+
+/// Keeps the way to other nodes current.
+pub(crate) fn follow_addresses(queue: &Queue) -> JoinHandle<()> {
+    let (mut cluster, peers) = (queue.meta.cluster.clone(), queue.peers.clone());
+    tokio::spawn(async move {
+        loop {
+            peers.learn(&addresses(&cluster.borrow_and_update()));
+            if cluster.changed().await.is_err() {
+                return;
+            }
+        }
+    })
+}
+
+impl Queue {
+    /// The way to other nodes.
+    #[must_use]
+    pub fn peers(&self) -> Arc<dyn Peers> {
+        Arc::clone(&self.peers)
+    }
+}
+
+impl Meta for Queue {
+    fn me(&self) -> NodeId {
+        self.node
+    }
+
+    fn cluster(&self) -> watch::Receiver<Arc<Cluster>> {
+        self.meta.cluster.clone()
+    }
+
+    fn change(&self, change: Change) -> BoxFuture<'_, Result<Changed, ReportError>> {
+        Box::pin(async move {
+            let draft = Draft::cluster(&change);
+            let told = self.propose(GroupId::META, draft, When::Applied).await;
+            match told.map_err(report_error)?.answer {
+                Some(Answer::Done) => Ok(Changed::Done),
+                Some(Answer::Number(number) | Answer::Changed(number)) => {
+                    Ok(Changed::Number(number))
+                }
+                Some(
+                    Answer::Refused | Answer::Stored(_) | Answer::Repeated(_) | Answer::Piece(_),
+                )
+                | None => Ok(Changed::Refused),
+            }
+        })
+    }
+
+    fn configuration(&self, version: u64) -> BoxFuture<'_, Option<Configuration>> {
+        Box::pin(self.read(GroupId::META, move |state| {
+            let Some(row) = state.row(Table::State, &keys::version_row(version))? else {
+                return Ok(None);
+            };
+            let row = proto::Configuration::decode(row.as_slice())
+                .map_err(|e| MachineError::Inconsistent(e.to_string()))?;
+            Ok(Some(row.into()))
+        }))
+    }
+
+    fn tls_days(&self, from: (u32, String), limit: usize) -> BoxFuture<'_, Vec<TlsDay>> {
+        let found = self.read(GroupId::META, move |state| {
+            let (from, to) = (keys::tls_day(from.0, &from.1), keys::tls_days_end());
+            let rows = state.rows(Table::State, &from, &to, limit)?;
+            let read = |row: &Row| TlsDay::decode(row.value.as_slice());
+            let days = rows.iter().map(read).collect::<Result<Vec<_>, _>>();
+            days.map(Some).map_err(|e| MachineError::Inconsistent(e.to_string()))
+        });
+        Box::pin(async move { found.await.unwrap_or_default() })
+    }
+
+    fn warm_ups(&self) -> BoxFuture<'_, Vec<WarmUp>> {
+        let found = self.read(GroupId::META, |state| {
+            let (from, to) = keys::warm_ups();
+            // The machine bounds their number.
+            let rows = state.rows(Table::State, &from, &to, usize::MAX)?;
+            let read = |row: &Row| WarmUp::decode(row.value.as_slice());
+            let all = rows.iter().map(read).collect::<Result<Vec<_>, _>>();
+            all.map(Some).map_err(|e| MachineError::Inconsistent(e.to_string()))
+        });
+        Box::pin(async move { found.await.unwrap_or_default() })
+    }
+
+    fn leader(&self, group: GroupId) -> Option<NodeId> {
+        self.leader_of(group)
+    }
+
+    fn now(&self) -> Timestamp {
+        self.groups.get(&GroupId::META).map_or_else(Timestamp::now, |meta| meta.now())
+    }
+}
+
+impl Groups for Queue {
+    fn figures(&self) -> Vec<GroupFigures> {
+        self.groups.values().map(|group| self.tracked_figures(group)).collect()
+    }
+
+    fn successors(&self, group: GroupId) -> Vec<NodeId> {
+        let figures = self.groups.get(&group).map(|group| self.tracked_figures(group));
+        figures.map(|figures| membership::successors(self.node, &figures)).unwrap_or_default()
+    }
+
+    fn move_to(
+        &self,
+        group: GroupId,
+        placement: Placement,
+    ) -> BoxFuture<'_, Result<Moved, String>> {
+        Box::pin(async move {
+            let group = self.groups.get(&group).ok_or_else(|| format!("no group {group} here"))?;
+            group.move_to(&placement, &self.tracked_figures(group)).await
+        })
+    }
+
+    fn retire(&self, group: GroupId) -> bool {
+        self.index.retire(group)
+    }
+
+    fn resume(&self, group: GroupId) {
+        self.index.resume(group);
+    }
+
+    fn transfer(&self, group: GroupId, to: NodeId) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let group = self.groups.get(&group).ok_or_else(|| format!("no group {group} here"))?;
+            group.transfer(to).await
+        })
+    }
+}

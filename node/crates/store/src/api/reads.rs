@@ -1,0 +1,281 @@
+//! Reads of a partition's rows. They block, on a reader thread.
+
+use bytes::{Bytes, BytesMut};
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
+use convoy_message::Envelope;
+use convoy_proto::storage as proto;
+use convoy_state::codec;
+use convoy_state::codec::entry_size::OUTBOX_PAGE_BYTES;
+use convoy_state::machine::{BodyPart, MachineError, Row, Table, View};
+use convoy_state::model::{
+    BodyFault, Due, Oldest, OutboxPosition, OutboxRow, Start, Stored, Waiting, Whole,
+};
+use convoy_state::partition::keys;
+use prost::Message;
+
+use crate::db::database::Database;
+use crate::db::database::verify::{ROW_BYTES, STEP_BYTES};
+use crate::db::overlay::Overlay;
+
+type Result<T> = std::result::Result<T, MachineError>;
+
+/// The bytes of a message, or why they cannot be read.
+type Body = std::result::Result<Bytes, BodyFault>;
+
+/// Rows of the table of messages that one step of the scrub looks at.
+const SCRUB_ROWS: usize = 256;
+
+/// The state of a partition.
+pub(crate) struct State<'a> {
+    database: &'a Database,
+    group: GroupId,
+    view: Overlay<'a>,
+}
+
+fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M> {
+    M::decode(bytes).map_err(|e| MachineError::Inconsistent(e.to_string()))
+}
+
+fn broken(what: &str) -> MachineError {
+    MachineError::Inconsistent(format!("key of {what}"))
+}
+
+impl<'a> State<'a> {
+    /// The state of `group` in `epoch`.
+    pub(crate) fn new(database: &'a Database, group: GroupId, epoch: u16) -> Self {
+        let view = Overlay::new(database, group, epoch);
+        Self { database, group, view }
+    }
+
+    /// A row as it is.
+    pub(crate) fn row(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        self.view.get(table, key)
+    }
+
+    /// Rows with `from <= key < to`.
+    pub(crate) fn rows(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        self.view.scan(table, from, to, limit)
+    }
+
+    /// Recipients of a queue due from `from` to `to`, both included.
+    pub(crate) fn due(
+        &self,
+        queue: &QueueName,
+        from: impl Into<Start>,
+        to: Timestamp,
+        limit: usize,
+    ) -> Result<Vec<Due>> {
+        let end = match to.0.checked_add(1) {
+            Some(next) => keys::due_from(queue, Timestamp(next)),
+            None => keys::due_end(queue),
+        };
+        let found =
+            self.view.scan(Table::Due, &keys::due_start(queue, from.into()), &end, limit)?;
+        let read = |key: &[u8]| keys::read_due(self.group, key).ok_or_else(|| broken("a due time"));
+        found.iter().map(|row| read(&row.key)).collect()
+    }
+
+    /// The position of a message by its id; and whether the index holds all messages of its age.
+    pub(crate) fn locate(&self, id: MessageId) -> Result<(Option<Locator>, bool)> {
+        let bytes = codec::message_id(id);
+        for key in [keys::token(&bytes), keys::open_id(&bytes)] {
+            if let Some(value) = self.view.get(Table::Token, &key)? {
+                let row: proto::TokenRow = decode(&value)?;
+                return Ok((Some(codec::read_position(self.group, row.message)?), true));
+            }
+        }
+        let counters: proto::Counters = match self.view.get(Table::State, keys::COUNTERS)? {
+            Some(value) => decode(&value)?,
+            None => return Ok((None, true)),
+        };
+        let since = counters.since;
+        Ok((None, since != 0 && id.time().0 >= since))
+    }
+
+    /// When the oldest tokens were made, of those that are older than `before`.
+    pub(crate) fn token_times(&self, before: Timestamp, limit: usize) -> Result<Vec<Timestamp>> {
+        let (from, to) = keys::tokens_before(before.0);
+        let time = |row: &Row| keys::read_token_time(&row.key).ok_or_else(|| broken("a token"));
+        self.view.scan(Table::Token, &from, &to, limit)?.iter().map(time).collect()
+    }
+
+    /// A message with its open recipients.
+    pub(crate) fn message(&self, at: Locator) -> Result<Option<Stored>> {
+        match self.view.get(Table::Message, &keys::message(at))? {
+            Some(row) => self.stored(at, &row).map(Some),
+            None => Ok(None),
+        }
+    }
+
+    fn stored(&self, locator: Locator, row: &[u8]) -> Result<Stored> {
+        let row: proto::MessageRow = decode(row)?;
+        let mut envelope = codec::read_envelope(&row.envelope)?;
+        let waiting = self.waiting(locator, &mut envelope)?;
+        Ok(Stored { locator, envelope, waiting })
+    }
+
+    /// The open recipients. Those that were moved to another queue are named with that one.
+    fn waiting(&self, at: Locator, envelope: &mut Envelope) -> Result<Vec<Waiting>> {
+        let found = if envelope.recipients.len() == 1 {
+            // A scan opens every table file; a look-up is kept from most by their filters.
+            let key = keys::recipient(at, 0);
+            Vec::from_iter(self.view.get(Table::Recipient, &key)?.map(|value| Row { key, value }))
+        } else {
+            let (from, to) = keys::recipients(at);
+            self.view.scan(Table::Recipient, &from, &to, usize::MAX)?
+        };
+        let mut waiting = Vec::with_capacity(found.len());
+        for row in &found {
+            let (_, number) =
+                keys::read_recipient(self.group, &row.key).ok_or_else(|| broken("a recipient"))?;
+            let row: proto::RecipientRow = decode(&row.value)?;
+            let named = envelope.recipients.get_mut(usize::from(number));
+            let named = named.ok_or_else(|| broken("the number of a recipient"))?;
+            named.queue = codec::read_queue_name(row.queue.clone())?;
+            waiting.push(codec::read_waiting(number, row)?);
+        }
+        Ok(waiting)
+    }
+
+    /// A message with its open recipients, and its bytes unless they are more than `max_bytes` or
+    /// are damaged.
+    pub(crate) fn whole(&self, at: Locator, max_bytes: u64) -> Result<Option<Whole>> {
+        let Some(row) = self.view.get(Table::Message, &keys::message(at))? else {
+            return Ok(None);
+        };
+        let stored = self.stored(at, &row)?;
+        if stored.envelope.size_bytes > max_bytes {
+            return Ok(Some(Whole { stored, body: None }));
+        }
+        Ok(self.body_of(at, &row)?.map(|body| Whole { stored, body: body.ok() }))
+    }
+
+    /// The bytes of a message, or why they cannot be read.
+    pub(crate) fn body_or_fault(&self, at: Locator) -> Result<Option<Body>> {
+        match self.view.get(Table::Message, &keys::message(at))? {
+            Some(row) => self.body_of(at, &row),
+            None => Ok(None),
+        }
+    }
+
+    fn body_of(&self, at: Locator, row: &[u8]) -> Result<Option<Body>> {
+        let pieces = decode::<proto::MessageBodies>(row)?.body;
+        let read: Vec<Body> =
+            pieces.iter().map(|piece| self.piece(piece)).collect::<Result<_>>()?;
+        let body = read.into_iter().collect::<std::result::Result<_, _>>().map(join);
+        // Between the two reads the message may have been finished.
+        if body.is_err() && self.view.get(Table::Message, &keys::message(at))?.is_none() {
+            return Ok(None);
+        }
+        Ok(Some(body))
+    }
+
+    fn piece(&self, piece: &proto::BodyRef) -> Result<Body> {
+        let part = u16::try_from(piece.part).map_err(|_| broken("a part of a body"))?;
+        let part = BodyPart { index: piece.index, part };
+        Ok(match self.database.body(self.group, part)? {
+            Some(bytes) if bytes.len() as u64 == piece.size_bytes => Ok(bytes.into()),
+            Some(tombstone) if tombstone.is_empty() => Err(BodyFault::Lost),
+            Some(_) | None => {
+                self.database.suspects.add((self.group, part), Some(piece.size_bytes));
+                Err(BodyFault::Unavailable)
+            }
+        })
+    }
+
+    /// One step of the scrub: reads the bodies of messages after `after`. Returns their size, and the
+    /// last message unless there was none.
+    pub(crate) fn verify_bodies(&self, after: Option<Locator>) -> Result<(usize, Option<Locator>)> {
+        let from = after.map_or_else(|| keys::messages_from(0), keys::message_after);
+        let (mut size, mut last) = (0, None);
+        for row in self.view.scan(Table::Message, &from, &[u8::MAX; 12], SCRUB_ROWS)? {
+            let Some(at) = keys::read_message(self.group, &row.key) else { continue };
+            for piece in decode::<proto::MessageBodies>(&row.value)?.body {
+                size += self.piece(&piece)?.map_or(0, |bytes| bytes.len());
+            }
+            (size, last) = (size + ROW_BYTES + row.value.len(), Some(at));
+            if size >= STEP_BYTES {
+                break;
+            }
+        }
+        Ok((size, last))
+    }
+
+    /// Messages after `after`, in order.
+    pub(crate) fn page(&self, after: Option<Locator>, limit: usize) -> Result<Vec<Stored>> {
+        let from = after.map_or_else(|| keys::messages_from(0), keys::message_after);
+        let end = [u8::MAX; 12];
+        // Half of the rows may be counts of open recipients.
+        let found = self.view.scan(Table::Message, &from, &end, limit.saturating_mul(2))?;
+        let messages = found
+            .iter()
+            .filter_map(|row| Some((keys::read_message(self.group, &row.key)?, &row.value)));
+        messages.take(limit).map(|(at, value)| self.stored(at, value)).collect()
+    }
+
+    /// The oldest message among the first `limit` recipients that are due in a queue.
+    pub(crate) fn oldest(&self, queue: &QueueName, limit: usize) -> Result<Option<Oldest>> {
+        let due = self.due(queue, Timestamp(0), Timestamp(u64::MAX), limit)?;
+        let mut messages: Vec<Locator> = due.iter().map(|due| due.locator).collect();
+        // They are stored in the order in which they came.
+        messages.sort_unstable();
+        messages.dedup();
+        for at in messages {
+            // It may have been finished between the two reads.
+            if let Some(row) = self.view.get(Table::Message, &keys::message(at))? {
+                let may_be_older = due.len() >= limit;
+                return Ok(Some(Oldest { received_at: received_at(&row)?, may_be_older }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The first open message that entry `index` or a later one brought: its entry, and when it was
+    /// received.
+    pub(crate) fn first_from(&self, index: u64) -> Result<Option<(u64, Timestamp)>> {
+        let end = [u8::MAX; 12];
+        let found = self.view.scan(Table::Message, &keys::messages_from(index), &end, 1)?;
+        let Some(row) = found.first() else { return Ok(None) };
+        // Its own row comes before others that it has.
+        let Some(at) = keys::read_message(self.group, &row.key) else { return Ok(None) };
+        Ok(Some((at.index, received_at(&row.value)?)))
+    }
+
+    /// Rows of the outbox after `after`.
+    pub(crate) fn outbox(&self, after: OutboxPosition, limit: usize) -> Result<Vec<OutboxRow>> {
+        let from = match self.view.get(Table::State, keys::ACKNOWLEDGED)? {
+            // What is acknowledged is gone, and would only be skipped slowly.
+            Some(acknowledged) => acknowledged.max(keys::outbox_after(after)),
+            None => keys::outbox_after(after),
+        };
+        let found =
+            self.view.page(Table::Outbox, &from, &keys::outbox_end(), limit, OUTBOX_PAGE_BYTES)?;
+        let mut out = Vec::with_capacity(found.len());
+        for row in found {
+            let at = keys::read_outbox(&row.key).ok_or_else(|| broken("the outbox"))?;
+            out.push(OutboxRow { index: at.index, n: at.n, record: row.value.into() });
+        }
+        Ok(out)
+    }
+}
+
+fn received_at(row: &[u8]) -> Result<Timestamp> {
+    let row: proto::MessageRow = decode(row)?;
+    Ok(codec::read_envelope(&row.envelope)?.received_at)
+}
+
+fn join(mut pieces: Vec<Bytes>) -> Bytes {
+    if pieces.len() == 1 {
+        return pieces.pop().unwrap_or_default();
+    }
+    let mut body = BytesMut::with_capacity(pieces.iter().map(Bytes::len).sum());
+    pieces.iter().for_each(|piece| body.extend_from_slice(piece));
+    body.freeze()
+}

@@ -1,0 +1,297 @@
+//! The way in.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use convoy_base::clock;
+use convoy_base::id::{GroupId, MessageId};
+use convoy_proto::storage as proto;
+use convoy_state::api::Inbox;
+use convoy_state::command::{CHUNK_BYTES, Draft};
+use convoy_state::machine::Answer;
+use convoy_state::model::{Accepted, Pressure, Submission, SubmitError};
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
+
+use crate::proposer::{Failure, Told, When};
+use crate::queue::Queue;
+
+/// Recipients of one message.
+const MAX_RECIPIENTS: usize = 50_000;
+/// Pieces of one body on their way at a time.
+const PIECES_IN_FLIGHT: usize = 4;
+/// How long a message waits for a leader before its client is told to come back. An election takes
+/// a second or two.
+const QUORUM_PATIENCE: Duration = Duration::from_secs(5);
+/// Between tries to store a message.
+const AGAIN_AFTER: Duration = Duration::from_millis(20);
+/// How long a partition takes new messages before the next one does.
+const TURN_MS: u64 = 500;
+/// Ids that are remembered as perhaps stored.
+const UNCERTAIN: usize = 65_536;
+
+/// Ids of messages that may be stored although nobody was told so, and where. A message with such
+/// an id goes to the same group again, and is answered only when the state has said whether it was
+/// there.
+#[derive(Default)]
+pub(crate) struct Uncertain(Mutex<Ids>);
+
+#[derive(Default)]
+struct Ids {
+    known: HashMap<MessageId, GroupId>,
+    order: VecDeque<MessageId>,
+}
+
+impl Uncertain {
+    fn group_of(&self, id: MessageId) -> Option<GroupId> {
+        self.0.lock().known.get(&id).copied()
+    }
+
+    fn insert(&self, id: MessageId, group: GroupId) {
+        let mut ids = self.0.lock();
+        if ids.known.insert(id, group).is_some() {
+            return;
+        }
+        ids.order.push_back(id);
+        if ids.order.len() > UNCERTAIN
+            && let Some(oldest) = ids.order.pop_front()
+        {
+            ids.known.remove(&oldest);
+        }
+    }
+}
+
+/// Makes the id uncertain unless the outcome becomes known: also when the future is dropped.
+struct Guard {
+    uncertain: Arc<Uncertain>,
+    id: MessageId,
+    /// Where it is being stored.
+    group: Option<GroupId>,
+}
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        if let Some(group) = self.group {
+            self.uncertain.insert(self.id, group);
+        }
+    }
+}
+
+impl Inbox for Queue {
+    fn submit(&self, submission: Submission) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
+        let maybe_at = self.uncertain.group_of(submission.envelope.id);
+        Box::pin(self.submit_to(submission, maybe_at))
+    }
+
+    fn submit_once(&self, submission: Submission) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
+        let home = self.home_of(submission.envelope.id);
+        Box::pin(self.submit_to(submission, home))
+    }
+
+    fn pressure(&self) -> Pressure {
+        self.pressure.borrow().clone()
+    }
+}
+
+impl Queue {
+    /// Stores a message. `maybe_at` is where it may be already.
+    async fn submit_to(
+        &self,
+        submission: Submission,
+        maybe_at: Option<GroupId>,
+    ) -> Result<Accepted, SubmitError> {
+        let count = submission.envelope.recipients.len();
+        if count == 0 {
+            return Err(SubmitError::Failed(format!("a message with {count} recipients")));
+        }
+        if count > MAX_RECIPIENTS {
+            return Err(SubmitError::TooLarge);
+        }
+        let id = submission.envelope.id;
+        let logged = submission.records.iter().flat_map(|record| &record.headers);
+        let logged_bytes: usize = logged.map(|(_, value)| value.len()).sum();
+        let room = self.room.take(submission.body.len() + logged_bytes);
+        let in_doubt = || self.uncertain.group_of(id).is_some();
+        let _room = room.ok_or_else(|| not_now(SubmitError::Busy, in_doubt()))?;
+        let mut guard = Guard { uncertain: self.uncertain.clone(), id, group: None };
+        let stored = self.store_somewhere(&submission, &mut guard, maybe_at);
+        let result = match tokio::time::timeout(self.commit_timeout, stored).await {
+            Ok(result) => result,
+            Err(_) => Err(SubmitError::Unknown),
+        };
+        if result != Err(SubmitError::Unknown) {
+            guard.group = None;
+        }
+        result
+    }
+
+    /// The partition that an id names: the same on every node and after every start.
+    fn home_of(&self, id: MessageId) -> Option<GroupId> {
+        let partitions = || self.groups.keys().filter(|group| group.is_partition());
+        let turn = id.time().as_millis() / TURN_MS;
+        let number = turn.checked_rem(partitions().count() as u64)?;
+        partitions().nth(usize::try_from(number).ok()?).copied()
+    }
+
+    /// A partition that this node leads, or else one that another node leads. All take turns; one for
+    /// which no majority answers is passed by: with many nodes, others go on without it. After so many
+    /// `tries` that stored nothing it is another one.
+    fn partition_for(&self, id: MessageId, tries: u64) -> Option<GroupId> {
+        let mut led = self.index.led();
+        led.retain(|(group, _)| group.is_partition());
+        let works = |(group, term): &(GroupId, u64)| {
+            self.members.get(group).is_some_and(|member| member.group.may_send(*term))
+        };
+        // An entry costs much the same with one message as with many, so what comes at the same
+        // time goes to as few partitions as keep the processors busy.
+        let turn = id.time().as_millis() / TURN_MS + rand::random_range(0..self.abreast) + tries;
+        if let Some((group, _)) = from_turn(&led, turn, works) {
+            return Some(*group);
+        }
+        let partitions = self.groups.keys().copied().filter(|group| group.is_partition());
+        let partitions: Vec<GroupId> = partitions.collect();
+        let elsewhere = from_turn(&partitions, turn, |group| self.is_served_elsewhere(*group));
+        // A majority may only be slow. One that is gone is waited for without a place in its log.
+        let may_answer = |(group, _): &(GroupId, u64)| {
+            self.members.get(group).is_some_and(|member| !member.group.leads_in_vain())
+        };
+        elsewhere.copied().or_else(|| from_turn(&led, turn, may_answer).map(|(group, _)| *group))
+    }
+
+    /// Stores a message in some partition. When it is not known whether a try succeeded, the next
+    /// one goes to the same partition, which recognises the message by its id.
+    async fn store_somewhere(
+        &self,
+        submission: &Submission,
+        guard: &mut Guard,
+        mut maybe_at: Option<GroupId>,
+    ) -> Result<Accepted, SubmitError> {
+        let id = submission.envelope.id;
+        // Not so because of its home alone: what has one comes again under the same id.
+        let mut in_doubt = self.uncertain.group_of(id).is_some();
+        let until = clock::monotonic() + QUORUM_PATIENCE;
+        let mut tries = 0;
+        loop {
+            if self.stopping.load(Ordering::Acquire) {
+                return Err(not_now(SubmitError::Stopping, in_doubt));
+            }
+            let stored = match maybe_at.or_else(|| self.partition_for(id, tries)) {
+                Some(group) => {
+                    guard.group = Some(group);
+                    let stored = self.store(group, submission, maybe_at.is_some()).await;
+                    if matches!(stored, Err(Failure::Unknown)) {
+                        (maybe_at, in_doubt) = (Some(group), true);
+                    }
+                    stored
+                }
+                None => Err(Failure::NotLeader),
+            };
+            match stored {
+                Ok(told) => return accepted(told),
+                Err(Failure::Busy) => return Err(not_now(SubmitError::Busy, in_doubt)),
+                Err(Failure::Stopping) => return Err(not_now(SubmitError::Stopping, in_doubt)),
+                Err(Failure::TooLarge) => return Err(not_now(SubmitError::TooLarge, in_doubt)),
+                Err(Failure::Unknown) => {}
+                Err(Failure::NotLeader) if clock::monotonic() < until => {}
+                Err(Failure::NotLeader) if maybe_at.is_some() => return Err(SubmitError::Unknown),
+                Err(Failure::NotLeader) => return Err(SubmitError::NoQuorum),
+            }
+            tries += 1;
+            tokio::time::sleep(AGAIN_AFTER).await;
+        }
+    }
+
+    async fn store(
+        &self,
+        group: GroupId,
+        submission: &Submission,
+        repeated: bool,
+    ) -> Result<Told, Failure> {
+        let id = submission.envelope.id;
+        let pieces = self.store_pieces(group, id, &submission.body, None).await;
+        let pieces = pieces.map_err(|failure| match failure {
+            // Pieces alone are no message.
+            Failure::Unknown | Failure::NotLeader => Failure::NotLeader,
+            Failure::Busy | Failure::Stopping | Failure::TooLarge => failure,
+        })?;
+        let has_pieces = pieces.is_some();
+        let first = pieces.as_ref().and_then(|pieces| pieces.first());
+        let _lent = first.map(|first| self.fresh.lend(group, first, submission.body.clone()));
+        let exact = has_pieces || repeated;
+        let when = if exact { When::Applied } else { When::Committed };
+        let draft = Draft::submit(submission, pieces);
+        let member = self.members.get(&group).ok_or(Failure::NotLeader)?;
+        match self.leader_of(group) {
+            Some(node) if node != self.node => self.propose_at(node, group, &draft, when).await,
+            // Nearly all of it is stored: to refuse it now would be to get it all again.
+            Some(_) | None if has_pieces => member.proposer.propose(draft, when).await,
+            Some(_) | None => {
+                let answer = member.proposer.offer(draft, when)?;
+                answer.await.unwrap_or(Err(Failure::Unknown))
+            }
+        }
+    }
+
+    /// Stores the body of a long message piece by piece; `None` for a body that fits.
+    pub(crate) async fn store_pieces(
+        &self,
+        group: GroupId,
+        id: MessageId,
+        body: &Bytes,
+        term: Option<u64>,
+    ) -> Result<Option<Vec<proto::BodyRef>>, Failure> {
+        if body.len() <= CHUNK_BYTES {
+            return Ok(None);
+        }
+        let member = self.members.get(&group).ok_or(Failure::NotLeader)?;
+        let _place = member.long_bodies.acquire().await.map_err(|_| Failure::Stopping)?;
+        let starts = (0..body.len()).step_by(CHUNK_BYTES);
+        let pieces = starts.map(|start| {
+            let piece = body.slice(start..body.len().min(start + CHUNK_BYTES));
+            async move {
+                let size_bytes = piece.len() as u64;
+                let mut draft = Draft::chunk(id, piece);
+                draft.term = term;
+                // Applied, since the answer says where the bytes are within the entry.
+                let told = self.propose(group, draft, When::Applied).await?;
+                match told.answer {
+                    Some(Answer::Piece(part)) => {
+                        Ok(proto::BodyRef { index: part.index, part: part.part.into(), size_bytes })
+                    }
+                    _ => Err(Failure::Unknown),
+                }
+            }
+        });
+        stream::iter(pieces).buffered(PIECES_IN_FLIGHT).try_collect().await.map(Some)
+    }
+}
+
+/// The first one that is fit, beginning with the one whose turn it is.
+fn from_turn<T>(all: &[T], turn: u64, is_fit: impl Fn(&T) -> bool) -> Option<&T> {
+    let first = usize::try_from(turn.checked_rem(all.len() as u64)?).ok()?;
+    let (before, after) = all.split_at(first);
+    after.iter().chain(before).find(|one| is_fit(one))
+}
+
+/// What is told when nothing more is tried. A message that an earlier try may have stored is not
+/// said to be refused: it would come again under another id, and be two messages.
+fn not_now(why: SubmitError, in_doubt: bool) -> SubmitError {
+    if in_doubt { SubmitError::Unknown } else { why }
+}
+
+fn accepted(told: Told) -> Result<Accepted, SubmitError> {
+    match told.answer {
+        None => Ok(Accepted { locator: told.at, repeated: false }),
+        Some(Answer::Stored(locator)) => Ok(Accepted { locator, repeated: false }),
+        Some(Answer::Repeated(locator)) => Ok(Accepted { locator, repeated: true }),
+        // Its pieces have expired.
+        Some(Answer::Refused) => Err(SubmitError::NoQuorum),
+        Some(Answer::Done | Answer::Changed(_) | Answer::Number(_) | Answer::Piece(_)) => {
+            Err(SubmitError::Failed("a submission was answered as something else".into()))
+        }
+    }
+}

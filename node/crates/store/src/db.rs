@@ -1,0 +1,110 @@
+//! One RocksDB for all Raft groups of a node.
+//!
+//! The database is owned by this module's threads and by nobody else: the [`committer`] writes
+//! logs and votes and syncs them, one [`applier`] per group writes its state, the [`reader`] pool
+//! reads. Callers send them closures or values, so a stalled database never blocks a worker of
+//! the asynchronous runtime. When all threads have stopped, the database is closed.
+
+pub(crate) mod applier;
+pub(crate) mod captures;
+mod changes;
+pub(crate) mod committer;
+pub mod database;
+pub mod entry;
+pub(crate) mod integrity;
+pub(crate) mod keys;
+pub(crate) mod log;
+mod log_size;
+pub(crate) mod overlay;
+pub(crate) mod reader;
+pub(crate) mod snapshot;
+pub(crate) mod staging;
+pub(crate) mod suspects;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub(crate) mod threads;
+pub(crate) mod write_back;
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+/// Why the store cannot do what it was asked.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum StoreError {
+    /// RocksDB reported an error.
+    #[error("{context}: {message}")]
+    Database {
+        /// What was being done.
+        context: &'static str,
+        /// RocksDB's words.
+        message: String,
+    },
+    /// A row cannot be read, or rows contradict each other.
+    #[error("database is damaged: {0}")]
+    Damaged(String),
+    /// A write failed before; nothing is written after that.
+    #[error("an earlier write failed")]
+    Failed,
+    /// A machine's own files cannot be read or written.
+    #[error("{0}")]
+    Files(String),
+    /// Another snapshot of the group is on its way in; at opening, another process has the store.
+    #[error("another snapshot is being received")]
+    Busy,
+    /// The store is closed.
+    #[error("store is closed")]
+    Closed,
+}
+
+impl StoreError {
+    /// For `map_err` on calls of RocksDB.
+    pub(crate) fn database(context: &'static str) -> impl FnOnce(rocksdb::Error) -> Self {
+        move |error| Self::Database { context, message: error.into_string() }
+    }
+
+    /// For `map_err` on operations on a file or directory.
+    pub(crate) fn file(path: &std::path::Path) -> impl FnOnce(std::io::Error) -> Self {
+        move |error| Self::Files(format!("{}: {error}", path.display()))
+    }
+}
+
+/// Told once, with the reason, when the store or a machine can not go on. The node has to stop:
+/// a write or sync that failed is never tried again, since nobody knows what is on the disk.
+#[derive(Clone)]
+pub struct FatalHook(Arc<Mutex<Option<Callback>>>);
+
+type Callback = Box<dyn FnOnce(String) + Send>;
+
+impl FatalHook {
+    /// Calls `callback` at the first failure.
+    pub fn new(callback: impl FnOnce(String) + Send + 'static) -> Self {
+        Self(Arc::new(Mutex::new(Some(Box::new(callback)))))
+    }
+
+    /// Reports a failure.
+    pub(crate) fn report(&self, reason: &str) {
+        let callback = self.0.lock().take();
+        if let Some(callback) = callback {
+            tracing::error!("The node must stop: {reason}");
+            callback(reason.to_owned());
+        }
+    }
+}
+
+/// Reports a panic of the thread that holds it.
+struct PanicGuard {
+    what: &'static str,
+    fatal: FatalHook,
+}
+
+impl Drop for PanicGuard {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.fatal.report(&format!("{} has panicked", self.what));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

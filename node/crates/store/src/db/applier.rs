@@ -1,0 +1,487 @@
+//! The thread that applies committed entries of one group to its machine.
+//!
+//! Changes, applied position and membership go into one batch that is not synced: the log is, and
+//! after a crash its last entries are applied again. Of machines that allow it, the changes of many
+//! entries wait for a moment and are written together ([`super::recent`]); a machine settles its own
+//! files before. The thread also removes bodies that neither the state nor the log needs: a body
+//! goes when its message is finished and its log record is purged, whichever comes last.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::thread::JoinHandle;
+
+use convoy_base::clock::monotonic;
+use convoy_base::id::GroupId;
+use convoy_proto::storage as proto;
+use convoy_state::format::FORMATS;
+use convoy_state::machine::{
+    Answer, BodyPart, Committed, Files, LiveBodies, Machine, MachineError,
+};
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::sync::oneshot;
+
+use super::database::{Database, Family};
+use super::entry::{LogEntry, Payload};
+use super::log::GroupLog;
+use super::overlay::Overlay;
+use super::reader::Reader;
+use super::snapshot::SnapshotSource;
+use super::staging::{Staged, StagingLock, remove_unfinished};
+use super::write_back::Recent;
+use super::{FatalHook, PanicGuard, StoreError, keys};
+use crate::compression;
+
+/// Log entries whose bodies are swept in one batch.
+const SWEEP_STEP: u64 = 4096;
+
+/// Called on the applier's thread when an entry's changes can be read.
+pub(crate) type Respond = Box<dyn FnOnce(Vec<Answer>) + Send>;
+
+/// An entry to apply.
+pub(crate) struct ApplyEntry {
+    pub entry: LogEntry,
+    pub respond: Option<Respond>,
+}
+
+enum Job {
+    Apply(Vec<ApplyEntry>, oneshot::Sender<Result<(), StoreError>>),
+    Install(proto::Applied, Staged, oneshot::Sender<Result<(), StoreError>>),
+    Clear(oneshot::Sender<Result<(), StoreError>>),
+    /// Writes out what waits.
+    Write(oneshot::Sender<Result<(), StoreError>>),
+    Sweep,
+    Stop,
+}
+
+/// Hands work to the thread, and knows what it has done.
+#[derive(Clone)]
+pub struct Applier {
+    tx: Sender<Job>,
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    group: GroupId,
+    applied: Mutex<Option<proto::Applied>>,
+    /// Entries up to here are applied, and not only in memory.
+    written: AtomicU64,
+    epoch: Arc<AtomicU16>,
+    live: LiveBodies,
+    files: Option<Arc<dyn Files>>,
+    staging: StagingLock,
+    log: Arc<GroupLog>,
+}
+
+/// The thread.
+pub(crate) struct ApplierThread {
+    tx: Sender<Job>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+/// What the thread owns.
+struct Worker {
+    group: GroupId,
+    database: Arc<Database>,
+    machine: Box<dyn Machine>,
+    log: Arc<GroupLog>,
+    shared: Arc<Shared>,
+    recent: Arc<Recent>,
+    may_wait: bool,
+    epoch: u16,
+    swept: u64,
+    fatal: FatalHook,
+    failed: bool,
+}
+
+impl Applier {
+    /// Opens the state and starts the thread. Blocks.
+    pub(crate) fn start(
+        group: GroupId,
+        database: Arc<Database>,
+        mut machine: Box<dyn Machine>,
+        log: Arc<GroupLog>,
+        fatal: FatalHook,
+    ) -> Result<(ApplierThread, Self), MachineError> {
+        remove_unfinished(&database, group)?;
+        let epoch = database.epoch(group)?;
+        let key = keys::meta(group, keys::Meta::Applied(epoch));
+        let applied: Option<proto::Applied> = database.message(Family::Meta, &key)?;
+        let format = applied.as_ref().map_or(0, |applied| applied.format);
+        FORMATS.check(format, || format!("the state of {group}"))?;
+        let swept = database.number(group, keys::Meta::Swept)?.unwrap_or(0);
+        let recent = database.recents.begin(group, epoch, swept, fatal.clone());
+        machine.opened(&Overlay::new(&database, group, epoch))?;
+        let index = index_of(applied.as_ref());
+        log.set_applied(index);
+        let shared = Arc::new(Shared {
+            group,
+            applied: Mutex::new(applied),
+            written: AtomicU64::new(index),
+            epoch: Arc::new(AtomicU16::new(epoch)),
+            live: machine.live_bodies(),
+            files: machine.files(),
+            staging: StagingLock::default(),
+            log: log.clone(),
+        });
+        let worker = Worker {
+            group,
+            database,
+            may_wait: machine.may_wait(),
+            machine,
+            log,
+            shared: shared.clone(),
+            recent,
+            epoch,
+            swept,
+            fatal,
+            failed: false,
+        };
+        let (tx, rx) = channel();
+        let thread = std::thread::Builder::new()
+            .name(format!("applier-{group}"))
+            .spawn(move || worker.run(&rx))
+            .map_err(|source| MachineError::Io {
+                context: "starting an applier thread".to_owned(),
+                source,
+            })?;
+        // A crash may have come between the purge of the log and the sweep of its bodies.
+        let _ = tx.send(Job::Sweep);
+        let thread = ApplierThread { tx: tx.clone(), thread: Mutex::new(Some(thread)) };
+        Ok((thread, Self { tx, shared }))
+    }
+
+    /// What the state was applied to.
+    pub(crate) fn applied(&self) -> Option<proto::Applied> {
+        self.shared.applied.lock().clone()
+    }
+
+    /// The epoch of the state, for readers.
+    pub(crate) fn epoch(&self) -> Arc<AtomicU16> {
+        self.shared.epoch.clone()
+    }
+
+    /// Applies entries and waits until their changes can be read.
+    pub(crate) async fn apply(&self, entries: Vec<ApplyEntry>) -> Result<(), StoreError> {
+        let (tx, rx) = oneshot::channel();
+        self.tx.send(Job::Apply(entries, tx)).map_err(|_| StoreError::Closed)?;
+        rx.await.unwrap_or(Err(StoreError::Closed))
+    }
+
+    /// Waits until entries up to `index` are applied in the database too, as far as they are
+    /// applied at all: before the log gives them up.
+    pub(crate) async fn written(&self, index: u64) -> Result<(), StoreError> {
+        if index <= self.shared.written.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        let (tx, rx) = oneshot::channel();
+        self.tx.send(Job::Write(tx)).map_err(|_| StoreError::Closed)?;
+        rx.await.unwrap_or(Err(StoreError::Closed))
+    }
+
+    /// Writes a snapshot to the next epoch. Blocks.
+    pub fn stage(
+        &self,
+        database: &Database,
+        source: &SnapshotSource,
+    ) -> Result<Staged, StoreError> {
+        let staged = self.begin_staging(database, source.applied.format)?;
+        staged.write_all(database, source)?;
+        Ok(staged)
+    }
+
+    /// Begins to take in a snapshot of a state in `format`, piece by piece. Blocks.
+    pub(crate) fn begin_staging(
+        &self,
+        database: &Database,
+        format: u32,
+    ) -> Result<Staged, StoreError> {
+        let Shared { group, files, staging, log, .. } = &*self.shared;
+        let local = (log.clone(), self.applied_index());
+        Staged::begin(database, *group, local, format, staging, files.as_deref())
+    }
+
+    /// True while a snapshot is being received. The log must not grow meanwhile.
+    pub(crate) fn is_staging(&self) -> bool {
+        self.shared.staging.is_held()
+    }
+
+    /// The index of the last entry that is applied.
+    pub(crate) fn applied_index(&self) -> u64 {
+        index_of(self.shared.applied.lock().as_ref())
+    }
+
+    /// Replaces the state by a snapshot.
+    pub async fn install(&self, applied: proto::Applied, staged: Staged) -> Result<(), StoreError> {
+        let (tx, rx) = oneshot::channel();
+        self.tx.send(Job::Install(applied, staged, tx)).map_err(|_| StoreError::Closed)?;
+        rx.await.unwrap_or(Err(StoreError::Closed))
+    }
+
+    /// Removes log, bodies and state. To be called while Raft does not run on them.
+    pub async fn clear(&self) -> Result<(), StoreError> {
+        let (tx, rx) = oneshot::channel();
+        self.tx.send(Job::Clear(tx)).map_err(|_| StoreError::Closed)?;
+        rx.await.unwrap_or(Err(StoreError::Closed))
+    }
+
+    /// Removes bodies that the log does not need any more.
+    pub(crate) fn sweep(&self) {
+        // A thread that has stopped sweeps at the next start.
+        let _ = self.tx.send(Job::Sweep);
+    }
+
+    /// Waits until all is done that was asked for before.
+    pub(crate) async fn caught_up(&self) -> Result<(), StoreError> {
+        self.apply(Vec::new()).await
+    }
+
+    /// Takes a snapshot of all that is applied.
+    pub async fn snapshot(&self, reader: &Reader) -> Result<SnapshotSource, StoreError> {
+        self.written(u64::MAX).await?;
+        let shared = Arc::clone(&self.shared);
+        let take = move |database: &Arc<Database>| {
+            SnapshotSource::take(database, shared.group, shared.live, shared.files.clone())
+        };
+        reader.read(take).await
+    }
+}
+
+impl ApplierThread {
+    /// Lets it finish what was sent before, and waits. Blocks.
+    pub(crate) fn stop(&self) {
+        let _ = self.tx.send(Job::Stop);
+        if let Some(thread) = self.thread.lock().take()
+            && thread.join().is_err()
+        {
+            tracing::error!("An applier thread has panicked.");
+        }
+    }
+}
+
+fn index_of(applied: Option<&proto::Applied>) -> u64 {
+    applied.and_then(|a| a.log_id.as_ref()).map_or(0, |id| id.index)
+}
+
+impl Worker {
+    fn run(mut self, rx: &Receiver<Job>) {
+        let _guard = PanicGuard { what: "an applier thread", fatal: self.fatal.clone() };
+        while let Some(job) = self.next(rx) {
+            // After a failure nothing may be built on what is in memory.
+            let stopped = self.failed;
+            match job {
+                Job::Stop if stopped => return,
+                Job::Stop => {
+                    let result = self.write_out();
+                    let _ = self.check(result);
+                    return;
+                }
+                Job::Apply(_, done)
+                | Job::Install(_, _, done)
+                | Job::Clear(done)
+                | Job::Write(done)
+                    if stopped =>
+                {
+                    let _ = done.send(Err(StoreError::Failed));
+                }
+                Job::Sweep if stopped => {}
+                Job::Write(done) => {
+                    let result = self.write_out();
+                    let _ = done.send(self.check(result));
+                }
+                Job::Apply(entries, done) => {
+                    let result = self.apply(entries);
+                    let _ = done.send(self.check(result));
+                }
+                Job::Install(applied, staged, done) => {
+                    let result = self.install(applied, staged);
+                    let _ = done.send(self.check(result));
+                }
+                Job::Clear(done) => {
+                    let result = self.clear();
+                    let _ = done.send(self.check(result));
+                }
+                Job::Sweep => {
+                    let result = self.sweep();
+                    let _ = self.check(result);
+                }
+            }
+        }
+    }
+
+    /// The next job. Changes that waited long enough are written meanwhile.
+    fn next(&mut self, rx: &Receiver<Job>) -> Option<Job> {
+        while !self.failed
+            && let Some(due) = self.recent.due()
+        {
+            match rx.recv_timeout(due.saturating_duration_since(monotonic())) {
+                Ok(job) => return Some(job),
+                Err(RecvTimeoutError::Disconnected) => return None,
+                Err(RecvTimeoutError::Timeout) => {
+                    let result = self.write_out();
+                    let _ = self.check(result);
+                }
+            }
+        }
+        rx.recv().ok()
+    }
+
+    fn write_out(&mut self) -> Result<(), MachineError> {
+        // The log may be purged of what is written.
+        self.machine.settle()?;
+        self.recent.write_out(&self.database)?;
+        let index = index_of(self.shared.applied.lock().as_ref());
+        self.shared.written.store(index, Ordering::Release);
+        Ok(())
+    }
+
+    fn check(&mut self, result: Result<(), MachineError>) -> Result<(), StoreError> {
+        result.map_err(|error| {
+            let reason = format!("{}: {error}", self.group);
+            self.failed = true;
+            self.fatal.report(&reason);
+            StoreError::Damaged(reason)
+        })
+    }
+
+    /// Applies entries, with a stop after each one that somebody waits for.
+    fn apply(&mut self, mut entries: Vec<ApplyEntry>) -> Result<(), MachineError> {
+        while let Some(last) = entries.last().map(|last| last.entry.id.index)
+            && let Some(index) = self.database.captures.next(self.group, last)
+        {
+            let rest = entries.split_off(entries.partition_point(|e| e.entry.id.index <= index));
+            if !entries.is_empty() {
+                self.apply_batch(entries)?;
+            }
+            self.write_out()?;
+            self.database.captures.reached(self.group, index);
+            entries = rest;
+        }
+        if entries.is_empty() { Ok(()) } else { self.apply_batch(entries) }
+    }
+
+    fn apply_batch(&mut self, entries: Vec<ApplyEntry>) -> Result<(), MachineError> {
+        let mut applied = self.shared.applied.lock().clone().unwrap_or_default();
+        let mut overlay = Overlay::new(&self.database, self.group, self.epoch);
+        let mut responses = Vec::with_capacity(entries.len());
+        for ApplyEntry { entry, respond } in entries {
+            let answers = match &entry.payload {
+                Payload::Blank => Vec::new(),
+                Payload::Membership(membership) => {
+                    applied.membership = Some(proto::StoredMembership {
+                        log_id: Some(entry.id.into()),
+                        membership: Some(membership.as_ref().clone()),
+                    });
+                    Vec::new()
+                }
+                Payload::Normal(proposal) | Payload::Incomplete(proposal) => {
+                    let what = || format!("entry {} of {}", entry.id.index, self.group);
+                    FORMATS.check(proposal.format, what)?;
+                    applied.format = applied.format.max(proposal.format);
+                    let payload = compression::unpack(&proposal.payload)
+                        .map_err(|damaged| MachineError::Inconsistent(damaged.to_string()))?;
+                    let committed = Committed {
+                        group: self.group,
+                        index: entry.id.index,
+                        term: entry.id.term,
+                        format: proposal.format,
+                        payload,
+                        bodies: proposal.bodies.clone(),
+                    };
+                    self.machine.apply(&committed, &mut overlay)?
+                }
+            };
+            applied.log_id = Some(entry.id.into());
+            if let Some(respond) = respond {
+                responses.push((respond, answers));
+            }
+        }
+        self.recent.add(overlay.into_changes(), applied.clone());
+        let index = index_of(Some(&applied));
+        *self.shared.applied.lock() = Some(applied);
+        if !self.may_wait || self.recent.due().is_some_and(|due| due <= monotonic()) {
+            self.write_out()?;
+        }
+        self.machine.written()?;
+        self.log.set_applied(index);
+        for (respond, answers) in responses {
+            respond(answers);
+        }
+        Ok(())
+    }
+
+    fn sweep(&mut self) -> Result<(), MachineError> {
+        let purged = self.log.removed();
+        if self.swept < purged {
+            // In the database no message may be without its body.
+            self.write_out()?;
+        }
+        while self.swept < purged {
+            let upto = purged.min(self.swept + SWEEP_STEP);
+            let view = Overlay::new(&self.database, self.group, self.epoch);
+            let live = (self.shared.live)(&view, self.swept, upto)?;
+            let mut batch = self.database.batch();
+            let mut from = keys::body(self.group, BodyPart { index: self.swept + 1, part: 0 });
+            for part in live {
+                let key = keys::body(self.group, part);
+                batch.delete_range(Family::Body, &from, &key);
+                from = keys::body(self.group, next(part));
+            }
+            let end = keys::body(self.group, BodyPart { index: upto + 1, part: 0 });
+            batch.delete_range(Family::Body, &from, &end);
+            batch.put_number(self.group, keys::Meta::Swept, upto);
+            self.database.write(batch, false)?;
+            self.swept = upto;
+            self.recent.set_swept(upto);
+        }
+        Ok(())
+    }
+
+    /// One synced write: the replica is there, or it is not. Of what it had, the last position is
+    /// kept, and the vote.
+    fn clear(&mut self) -> Result<(), MachineError> {
+        let left = self.log.left().max(self.log.extent().last);
+        // The log will not bring again what a crash takes from the machine's files.
+        self.machine.settle()?;
+        self.recent.forget();
+        let mut batch = self.database.batch();
+        batch.delete_log(self.group);
+        batch.delete_state(self.group, self.epoch);
+        batch.put_number(self.group, keys::Meta::Swept, 0);
+        if let Some(left) = left {
+            let key = keys::meta(self.group, keys::Meta::Left);
+            batch.put(Family::Meta, &key, &proto::LogId::from(left).encode_to_vec());
+        }
+        self.database.write(batch, true)?;
+        self.log.clear(left);
+        self.swept = 0;
+        *self.shared.applied.lock() = None;
+        self.shared.written.store(0, Ordering::Release);
+        self.machine.opened(&Overlay::new(&self.database, self.group, self.epoch))?;
+        Ok(self.database.reclaim_group(self.group)?)
+    }
+
+    fn install(&mut self, applied: proto::Applied, staged: Staged) -> Result<(), MachineError> {
+        staged.complete()?;
+        self.machine.install_files()?;
+        self.recent.forget();
+        let (epoch, applied) = staged.install(&self.database, applied)?;
+        self.epoch = epoch;
+        self.swept = 0;
+        let recents = &self.database.recents;
+        self.recent = recents.begin(self.group, self.epoch, self.swept, self.fatal.clone());
+        self.shared.epoch.store(self.epoch, Ordering::Release);
+        let index = index_of(Some(&applied));
+        *self.shared.applied.lock() = Some(applied);
+        self.shared.written.store(index, Ordering::Release);
+        self.machine.opened(&Overlay::new(&self.database, self.group, self.epoch))?;
+        self.log.set_applied(index);
+        Ok(())
+    }
+}
+
+/// The key after a part's. Part numbers are small: an entry holds a few megabytes at most.
+fn next(part: BodyPart) -> BodyPart {
+    BodyPart { index: part.index, part: part.part.saturating_add(1) }
+}

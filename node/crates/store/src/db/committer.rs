@@ -1,0 +1,320 @@
+//! The one thread that writes logs and votes.
+//!
+//! It takes all that waits, of all groups, into one batch, in the order in which it was sent, and
+//! syncs once: the sync is the timer that makes batches. When a write fails, nobody knows what is
+//! on the disk, so nothing is written after that. Where syncs are slow, a batch may wait for the
+//! [`regulars`].
+
+mod sync_linger;
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread::JoinHandle;
+
+use convoy_base::clock::monotonic;
+use convoy_base::id::GroupId;
+use convoy_proto::storage as proto;
+use convoy_state::machine::BodyPart;
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::sync::Notify;
+
+use self::sync_linger::Regulars;
+use super::database::{Batch, Database, Family};
+use super::entry::{LogEntry, LogId};
+use super::{FatalHook, PanicGuard, StoreError, keys};
+
+/// Bytes in one batch; a single write may be longer.
+const BATCH_BYTES: usize = 4 << 20;
+/// Writes in one batch.
+const BATCH_WRITES: usize = 1024;
+
+/// After so many bytes the logs are to be looked at: what goes from them before the buffer is full that
+/// holds new bodies is not written a second time.
+const GROWN_BYTES: usize = 16 << 20;
+
+/// Called on the committer's thread when the write is on stable storage, or has failed.
+pub(crate) type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
+
+/// A change of a group's log.
+#[derive(Debug)]
+pub(crate) enum Write {
+    /// Adds entries.
+    Append(Vec<LogEntry>),
+    /// Replaces the vote.
+    Vote(proto::Vote),
+    /// Records an entry that this replica must have before it may lead, and with it a vote.
+    Floor(LogId, Option<proto::Vote>),
+    /// Removes these entries with their bodies. Bodies beyond them may belong to a snapshot.
+    Truncate(std::ops::Range<u64>),
+    /// Removes records up to this entry. Bodies stay: the state may need them.
+    Purge(LogId),
+}
+
+impl Write {
+    fn has_mail(&self) -> bool {
+        let Self::Append(entries) = self else { return false };
+        entries.iter().any(|entry| !entry.bodies().is_empty())
+    }
+
+    /// Bytes that it adds to a batch, roughly.
+    fn size_bytes(&self) -> usize {
+        const SMALL: usize = 64;
+        match self {
+            Self::Append(entries) => entries.iter().map(LogEntry::size_bytes).sum(),
+            Self::Vote(_) | Self::Floor(..) | Self::Truncate(_) | Self::Purge(_) => SMALL,
+        }
+    }
+}
+
+struct Op {
+    group: GroupId,
+    write: Write,
+    done: Done,
+}
+
+enum Order {
+    Op(Op),
+    Stop,
+}
+
+/// Hands writes to the thread. What waits is bounded by what the groups have in flight.
+#[derive(Clone)]
+pub struct Committer {
+    tx: Sender<Order>,
+}
+
+impl Committer {
+    /// Queues a write.
+    pub(crate) fn send(&self, group: GroupId, write: Write, done: Done) {
+        let op = Op { group, write, done };
+        if let Err(unsent) = self.tx.send(Order::Op(op))
+            && let Order::Op(op) = unsent.0
+        {
+            (op.done)(Err(StoreError::Closed));
+        }
+    }
+
+    /// Queues a write and waits until it is on stable storage.
+    pub(crate) async fn write(&self, group: GroupId, write: Write) -> Result<(), StoreError> {
+        let (tx, rx) = tokio::sync::oneshot::channel();
+        let done = move |result| {
+            // The one who waited may have gone.
+            let _ = tx.send(result);
+        };
+        self.send(group, write, Box::new(done));
+        rx.await.unwrap_or(Err(StoreError::Closed))
+    }
+}
+
+/// The thread.
+pub(crate) struct CommitterThread {
+    tx: Sender<Order>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+    grown: Arc<Notify>,
+}
+
+impl CommitterThread {
+    /// Starts it.
+    pub(crate) fn start(
+        database: Arc<Database>,
+        fatal: FatalHook,
+    ) -> std::io::Result<(Self, Committer)> {
+        let (tx, rx) = channel();
+        let grown = Arc::new(Notify::new());
+        let rings = Arc::clone(&grown);
+        let thread = std::thread::Builder::new().name("committer".to_owned()).spawn(move || {
+            let mut unseen_bytes = 0;
+            run(&database, &rx, &fatal, |batch| {
+                unseen_bytes += batch.size_bytes();
+                if unseen_bytes >= GROWN_BYTES {
+                    unseen_bytes = 0;
+                    rings.notify_one();
+                }
+                database.write(batch, true)
+            });
+        })?;
+        let committer = Committer { tx: tx.clone() };
+        Ok((Self { tx, thread: Mutex::new(Some(thread)), grown }, committer))
+    }
+
+    /// Rings when the logs have become much longer.
+    pub(crate) fn grown(&self) -> Arc<Notify> {
+        Arc::clone(&self.grown)
+    }
+
+    /// Lets it finish what was sent before, and waits. Blocks.
+    pub(crate) fn stop(&self) {
+        // The thread is gone already when nobody receives.
+        let _ = self.tx.send(Order::Stop);
+        if let Some(thread) = self.thread.lock().take()
+            && thread.join().is_err()
+        {
+            tracing::error!("The committer thread has panicked.");
+        }
+    }
+}
+
+fn run<'a>(
+    database: &'a Database,
+    rx: &Receiver<Order>,
+    fatal: &FatalHook,
+    mut write: impl FnMut(Batch<'a>) -> Result<(), StoreError>,
+) {
+    let _guard = PanicGuard { what: "the committer thread", fatal: fatal.clone() };
+    let mut failed = false;
+    let mut stopping = false;
+    let mut regulars = Regulars::default();
+    while !stopping {
+        let Ok(first) = rx.recv() else { return };
+        let (mut ops, mut size) = (Vec::new(), 0);
+        let mut next = Some(first);
+        while let Some(message) = next.take() {
+            match message {
+                Order::Stop => stopping = true,
+                Order::Op(op) => {
+                    size += op.write.size_bytes();
+                    regulars.came(op.group);
+                    ops.push(op);
+                    if ops.len() < BATCH_WRITES && size < BATCH_BYTES {
+                        let soon = || rx.recv_timeout(regulars.wait(monotonic())?).ok();
+                        next = rx.try_recv().ok().or_else(soon);
+                    }
+                }
+            }
+        }
+        let mut batch = database.batch_of(size);
+        ops.iter().for_each(|op| stage(&mut batch, op.group, &op.write));
+        let began = monotonic();
+        let result = if failed { Err(StoreError::Failed) } else { write(batch) };
+        let (now, mail) = (monotonic(), ops.iter().filter(|op| op.write.has_mail()));
+        regulars.synced(now, now - began, mail.map(|op| op.group));
+        if let Err(error) = &result {
+            failed = true;
+            fatal.report(&error.to_string());
+        }
+        for op in ops {
+            (op.done)(result.clone());
+        }
+    }
+}
+
+fn stage(batch: &mut Batch<'_>, group: GroupId, write: &Write) {
+    match write {
+        Write::Append(entries) => {
+            for entry in entries {
+                let record = entry.to_record().encode_to_vec();
+                batch.put(Family::Log, &keys::log(group, entry.id.index), &record);
+                for (part, bytes) in (0..).zip(entry.bodies()) {
+                    let part = BodyPart { index: entry.id.index, part };
+                    batch.put(Family::Body, &keys::body(group, part), bytes);
+                }
+            }
+        }
+        Write::Vote(vote) => {
+            let key = keys::meta(group, keys::Meta::Vote);
+            batch.put(Family::Meta, &key, &vote.encode_to_vec());
+        }
+        Write::Floor(floor, vote) => {
+            let floor = proto::LogId::from(*floor).encode_to_vec();
+            batch.put(Family::Meta, &keys::meta(group, keys::Meta::Left), &floor);
+            if let Some(vote) = vote {
+                stage(batch, group, &Write::Vote(*vote));
+            }
+        }
+        Write::Truncate(range) => {
+            let body = |index| keys::body(group, BodyPart { index, part: 0 });
+            batch.delete_range(
+                Family::Log,
+                &keys::log(group, range.start),
+                &keys::group_end(group),
+            );
+            batch.delete_range(Family::Body, &body(range.start), &body(range.end));
+        }
+        Write::Purge(upto) => {
+            let (from, to) = (keys::log(group, 0), keys::log(group, upto.index + 1));
+            batch.delete_range(Family::Log, &from, &to);
+            let purged = proto::LogId::from(*upto).encode_to_vec();
+            batch.put(Family::Meta, &keys::meta(group, keys::Meta::Purged), &purged);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+
+    use futures_util::FutureExt as _;
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::db::testing::{GROUP, SIZES, entry};
+
+    #[tokio::test]
+    async fn it_rings_when_much_has_come() {
+        let dir = TempDir::new().unwrap();
+        let database = Arc::new(Database::open(dir.path(), &SIZES).unwrap());
+        let fatal = FatalHook::new(|reason| panic!("the store failed: {reason}"));
+        let (thread, committer) = CommitterThread::start(database, fatal).unwrap();
+        let (grown, much) = (thread.grown(), "x".repeat(GROWN_BYTES));
+        for (index, text, expected) in [(1, "a", false), (2, much.as_str(), true), (3, "a", false)]
+        {
+            let write = Write::Append(vec![entry(1, index, "", &[text])]);
+            committer.write(GROUP, write).await.unwrap();
+            assert_eq!(grown.notified().now_or_never().is_some(), expected, "{index}");
+        }
+        thread.stop();
+    }
+
+    #[test]
+    fn a_batch_has_room_for_all_that_is_put_into_it() {
+        let dir = TempDir::new().unwrap();
+        let database = Database::open(dir.path(), &SIZES).unwrap();
+        for count in [0, 1, 3, 64] {
+            let write = Write::Append(vec![entry(1, 1, "payload", &vec!["body"; count])]);
+            let mut batch = database.batch_of(write.size_bytes());
+            stage(&mut batch, GROUP, &write);
+            assert!(batch.size_bytes() <= write.size_bytes(), "{count} bodies");
+        }
+    }
+
+    #[test]
+    fn after_a_failed_write_nothing_is_written_and_the_node_is_told_once() {
+        let dir = TempDir::new().unwrap();
+        let database = Database::open(dir.path(), &SIZES).unwrap();
+        let (tx, rx) = channel();
+        let (done_tx, done_rx) = channel();
+        let send = |index| {
+            let done_tx = done_tx.clone();
+            let done: Done = Box::new(move |result| done_tx.send((index, result)).unwrap());
+            let write = Write::Append(vec![entry(1, index, "", &[])]);
+            tx.send(Order::Op(Op { group: GROUP, write, done })).unwrap();
+        };
+        let (told_tx, told_rx) = channel();
+        let fatal = FatalHook::new(move |reason| told_tx.send(reason).unwrap());
+        let mut writes = 0;
+        send(1);
+        run(&database, &rx, &fatal, |batch| {
+            writes += 1;
+            match writes {
+                // Each write lets the next one come, so that they are not one batch.
+                1 => {
+                    send(2);
+                    database.write(batch, true)
+                }
+                2 => {
+                    send(3);
+                    tx.send(Order::Stop).unwrap();
+                    Err(StoreError::Damaged("no space".to_owned()))
+                }
+                _ => panic!("written after a failure"),
+            }
+        });
+        let results: Vec<_> = done_rx.try_iter().map(|(i, r)| (i, r.is_ok())).collect();
+        assert_eq!(results, [(1, true), (2, false), (3, false)]);
+        assert_eq!(told_rx.try_iter().count(), 1);
+        let key = |index| keys::log(GROUP, index);
+        assert!(database.get(Family::Log, &key(1)).unwrap().is_some());
+        assert!(database.get(Family::Log, &key(3)).unwrap().is_none());
+    }
+}

@@ -1,0 +1,174 @@
+//! When finished bodies give their room on the disk back.
+//!
+//! A blob file goes when a compaction has found all its bodies finished. New mail brings compactions;
+//! after a backlog there may be none, so one is made when half of the bodies in files are finished.
+//!
+//! A few bodies that wait keep their file, unless compactions collect garbage. But then each of them
+//! copies the older half of all bodies, whether there is garbage among them or not: a backlog would be
+//! written again and again while it grows. So they collect only while that frees more than it copies, or
+//! much of what the disk has left.
+
+use rocksdb::{BottommostLevelCompaction, CompactOptions};
+
+use super::{Database, Family};
+use crate::db::StoreError;
+
+/// Less garbage is left where it is, and so much room stays beside the copies.
+const WORTH_BYTES: u64 = 32 << 20;
+
+/// Is garbage to be collected? All three are bytes.
+fn pays(garbage: u64, needed: u64, free: u64) -> bool {
+    let has_room = needed + WORTH_BYTES <= free;
+    has_room && garbage >= WORTH_BYTES && (garbage >= needed || garbage >= free / 4)
+}
+
+impl Database {
+    /// Lets compactions collect garbage if that pays, and if the disk has room for what they copy.
+    pub(crate) fn look_at_garbage(&self, free_bytes: u64) -> Result<(), StoreError> {
+        let all = self.of_bodies("rocksdb.live-blob-file-size")?;
+        let garbage = self.of_bodies("rocksdb.live-blob-file-garbage-size")?;
+        let needed = all.saturating_sub(garbage);
+        let yes = self.suspects.files().is_empty()
+            && pays(garbage, needed, free_bytes.saturating_sub(self.unwritten_bytes()));
+        // While finished bodies are dropped, that is left to the next look.
+        self.collects.try_lock().map_or(Ok(()), |mut collects| self.collect(&mut collects, yes))
+    }
+
+    /// Lets the files of finished bodies go, if those are half of all. That takes about a second for each
+    /// million bodies. None is copied: a node that stops would have to wait for it.
+    pub(crate) fn drop_finished(&self) -> Result<(), StoreError> {
+        if self.of_bodies("rocksdb.live-blob-file-size")? >= WORTH_BYTES
+            && self.is_half_finished()?
+        {
+            let mut collects = self.collects.lock();
+            self.collect(&mut collects, false)?;
+            self.compact_bodies();
+        }
+        Ok(())
+    }
+
+    /// Drops the replaced versions of bodies without reading them, so that garbage collection cannot
+    /// meet a damaged one later.
+    pub(crate) fn drop_replaced(&self) -> Result<(), StoreError> {
+        let mut collects = self.collects.lock();
+        self.collect(&mut collects, false)?;
+        self.db.flush_cf(self.family(Family::Body)).map_err(self.failed("flushing"))?;
+        self.compact_bodies();
+        Ok(())
+    }
+
+    fn is_half_finished(&self) -> Result<bool, StoreError> {
+        let mut files = self.db.live_files().map_err(StoreError::database("asking for files"))?;
+        files.retain(|file| file.column_family_name == Family::Body.name());
+        let rows: u64 = files.iter().map(|file| file.num_entries).sum();
+        let removals: u64 = files.iter().map(|file| file.num_deletions).sum();
+        let finished = removals + self.of_bodies("rocksdb.num-deletes-active-mem-table")?;
+        Ok(2 * finished >= rows.saturating_sub(removals))
+    }
+
+    /// Afterwards no removal is left that would be counted again.
+    fn compact_bodies(&self) {
+        let mut options = CompactOptions::default();
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        let (family, all) = (self.family(Family::Body), None::<&[u8]>);
+        self.db.compact_range_cf_opt(family, all, all, &options);
+    }
+
+    fn collect(&self, collects: &mut bool, yes: bool) -> Result<(), StoreError> {
+        if *collects != yes {
+            let options = [("enable_blob_garbage_collection", if yes { "true" } else { "false" })];
+            let set = self.db.set_options_cf(self.family(Family::Body), &options);
+            set.map_err(StoreError::database("setting options"))?;
+            *collects = yes;
+        }
+        Ok(())
+    }
+
+    pub(super) fn of_bodies(&self, property: &str) -> Result<u64, StoreError> {
+        let value = self.db.property_int_value_cf(self.family(Family::Body), property);
+        Ok(value.map_err(StoreError::database("asking for sizes"))?.unwrap_or(0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::ffi::OsString;
+
+    use super::*;
+    use crate::db::database::Sizes;
+
+    /// The blob files after a look and a compaction.
+    fn compacted(database: &Database, free_bytes: u64) -> BTreeSet<OsString> {
+        database.look_at_garbage(free_bytes).unwrap();
+        database.compact_bodies();
+        blob_files(database)
+    }
+
+    fn blob_files(database: &Database) -> BTreeSet<OsString> {
+        let names = database.db.path().read_dir().unwrap().map(|file| file.unwrap().file_name());
+        names.filter(|name| name.as_encoded_bytes().ends_with(b".blob")).collect()
+    }
+
+    #[test]
+    fn garbage_is_collected_sooner_on_a_fuller_disk() {
+        for (garbage, needed, free, expected) in [
+            (0, 0, 100, false),
+            (9, 10, 100, false),
+            (10, 10, 100, true),
+            (5, 10, 20, true),
+            (50, 10, 10, false),
+        ] {
+            let found = pays(garbage << 30, needed << 30, free << 30);
+            assert_eq!(found, expected, "{garbage} {needed} {free}");
+        }
+    }
+
+    #[test]
+    fn files_of_a_backlog_go_without_new_mail() {
+        let dir = tempfile::tempdir().unwrap();
+        let database = Database::open(dir.path(), &Sizes::default()).unwrap();
+        let body = vec![7; 1 << 20];
+        for file in 0..4 {
+            let mut batch = database.batch();
+            (0..20).for_each(|n| batch.put(Family::Body, &[file, n], &body));
+            database.write(batch, false).unwrap();
+            database.write_buffers().unwrap();
+        }
+        let all = blob_files(&database);
+        for (finished, left) in [(0, 4), (1, 2), (2, 1)] {
+            let mut batch = database.batch();
+            (0..20).for_each(|n| batch.delete(Family::Body, &[finished, n]));
+            database.write(batch, false).unwrap();
+            database.drop_finished().unwrap();
+            assert!(blob_files(&database).iter().eq(all.iter().skip(4 - left)), "{finished}");
+        }
+    }
+
+    #[test]
+    fn bodies_are_copied_only_when_most_around_them_are_finished() {
+        let dir = tempfile::tempdir().unwrap();
+        let database = Database::open(dir.path(), &Sizes::default()).unwrap();
+        let body = vec![7; 1 << 20];
+        for file in 0..3 {
+            let mut batch = database.batch();
+            (0..20).for_each(|n| batch.put(Family::Body, &[n, file], &body));
+            database.write(batch, false).unwrap();
+            database.write_buffers().unwrap();
+        }
+        let backlog = compacted(&database, u64::MAX);
+        assert_eq!(compacted(&database, u64::MAX), backlog, "all of them wait");
+
+        // One body each stays in the first two files.
+        let mut batch = database.batch();
+        batch.delete_range(Family::Body, &[0, 2], &[20]);
+        database.write(batch, false).unwrap();
+        compacted(&database, u64::MAX);
+        let kept = compacted(&database, 1 << 20);
+        assert!(kept.iter().eq(backlog.iter().take(2)), "there is no room for copies: {kept:?}");
+
+        compacted(&database, u64::MAX);
+        assert!(database.of_bodies("rocksdb.live-blob-file-size").unwrap() < 22 << 20);
+        assert!(database.get(Family::Body, &[0, 0]).unwrap() == Some(body));
+    }
+}

@@ -1,0 +1,175 @@
+//! Opening and closing the database, with the checks that detect damage.
+
+use std::fs::{self, File, Permissions, TryLockError};
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_state::damage::{DamageLog, FileKind};
+use parking_lot::Mutex;
+use rocksdb::{Cache, ColumnFamilyDescriptor, DB, ReadOptions};
+
+use super::options::{database_options, family_options};
+use super::{Database, Family, Sizes};
+use crate::db::captures::Captures;
+use crate::db::integrity::finding::{DAMAGED, Finding};
+use crate::db::integrity::watermark::{self, Mark, Watermark};
+use crate::db::integrity::{self, Logs};
+use crate::db::write_back::Recents;
+use crate::db::{StoreError, keys};
+
+/// Takes the lock of a store's directory; [`StoreError::Busy`] if another process has it.
+pub(crate) fn lock(dir: &Path) -> Result<File, StoreError> {
+    let directory = File::open(dir).map_err(StoreError::file(dir))?;
+    match directory.try_lock() {
+        Ok(()) => Ok(directory),
+        Err(TryLockError::WouldBlock) => Err(StoreError::Busy),
+        Err(TryLockError::Error(error)) => Err(StoreError::file(dir)(error)),
+    }
+}
+
+pub(super) fn families(sizes: &Sizes) -> [ColumnFamilyDescriptor; 9] {
+    families_with(sizes, &Cache::new_lru_cache(sizes.cache_bytes))
+}
+
+fn families_with(sizes: &Sizes, cache: &Cache) -> [ColumnFamilyDescriptor; 9] {
+    Family::ALL.map(|f| ColumnFamilyDescriptor::new(f.name(), family_options(f, sizes, cache)))
+}
+
+/// Records damage with which the store cannot run, and returns the error for it.
+pub(super) fn condemn(dir: &Path, damage: &DamageLog, finding: &Finding) -> StoreError {
+    damage.found(finding.kind, &finding.path, &finding.problem);
+    // Damage to a table or log outweighs damage to a body.
+    let is_first = Finding::read(dir, DAMAGED).is_none_or(|known| known.kind == FileKind::Blob);
+    if is_first && let Err(error) = finding.write(dir, DAMAGED) {
+        tracing::error!("cannot write {}: {error}", dir.join(DAMAGED).display());
+    }
+    StoreError::Damaged(finding.to_string())
+}
+
+/// Converts an error of RocksDB, and records the damage that it reports.
+pub(super) fn failure(
+    dir: &Path,
+    damage: &DamageLog,
+    context: &'static str,
+    error: rocksdb::Error,
+) -> StoreError {
+    match Finding::of(dir, &error) {
+        Some(finding) => condemn(dir, damage, &finding),
+        None => StoreError::database(context)(error),
+    }
+}
+
+/// Reads the watermark. A corrupt one is reported; opening the store replaces it.
+fn read_mark(dir: &Path, damage: &DamageLog) -> Result<Option<Mark>, StoreError> {
+    match Mark::read(dir) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            damage.found(FileKind::Manifest, &dir.join(watermark::NAME), "its checksum is wrong");
+            Ok(None)
+        }
+        read => read.map_err(StoreError::file(dir)),
+    }
+}
+
+/// Fails if the manifest or the WAL lacks something that was synced. Changes no file of RocksDB.
+fn check(dir: &Path, sizes: &Sizes, damage: &DamageLog) -> Result<(), StoreError> {
+    let mark = read_mark(dir, damage)?;
+    let mark = mark.as_ref();
+    if integrity::is_new(dir, mark).map_err(StoreError::file(dir))? {
+        return Ok(());
+    }
+    if let Some(finding) = integrity::check_manifest(dir, mark).map_err(StoreError::file(dir))? {
+        return Err(condemn(dir, damage, &finding));
+    }
+    // Every start makes a new manifest, also the start of a version that keeps no watermark.
+    let manifest = integrity::manifest(dir).map_err(StoreError::file(dir))?;
+    let is_current = mark.map(|mark| mark.manifest) == manifest.map(|(number, _)| number);
+    match integrity::check_logs(dir, mark, is_current).map_err(StoreError::file(dir))? {
+        Logs::Complete => Ok(()),
+        Logs::Damaged(finding) => Err(condemn(dir, damage, &finding)),
+        Logs::EndBefore(synced, finding) => {
+            let options = database_options(sizes);
+            let db = DB::open_cf_descriptors_read_only(&options, dir, families(sizes), false)
+                .map_err(|error| failure(dir, damage, "checking the database", error))?;
+            let is_complete = db.latest_sequence_number() >= synced;
+            if is_complete { Ok(()) } else { Err(condemn(dir, damage, &finding)) }
+        }
+    }
+}
+
+impl Database {
+    /// Opens or creates the database in `dir`, and reports damage to `damage`. Only the owner may
+    /// read the directory from then on: it holds mail, passwords and the key of the cluster's CA, in
+    /// files that RocksDB makes world-readable.
+    pub(crate) fn open_reporting(
+        dir: &Path,
+        sizes: &Sizes,
+        damage: &DamageLog,
+    ) -> Result<Self, StoreError> {
+        // The permissions of another owner's directory are that owner's decision.
+        let _not_ours = fs::set_permissions(dir, Permissions::from_mode(0o700));
+        let lock = lock(dir)?;
+        let earlier = Finding::read(dir, DAMAGED);
+        check(dir, sizes, damage)?;
+        let cache = Cache::new_lru_cache(sizes.cache_bytes);
+        let db =
+            DB::open_cf_descriptors(&database_options(sizes), dir, families_with(sizes, &cache))
+                .map_err(|error| failure(dir, damage, "opening the database", error))?;
+        let watermark = Watermark::create(dir, db.latest_sequence_number());
+        let database = Self {
+            db,
+            reading: ReadOptions::default(),
+            turn_bytes: sizes.body_buffer_bytes as u64 / 16 * 7,
+            collects: Mutex::new(false),
+            captures: Captures::default(),
+            recents: Recents::default(),
+            suspects: Arc::default(),
+            damage: damage.clone(),
+            watermark: watermark.map_err(StoreError::file(dir))?,
+            cache: (cache, sizes.cache_bytes),
+            _lock: lock,
+        };
+        damage.repaired(&dir.join(watermark::NAME));
+        // With a limit on open files, RocksDB opens a table only when it is read.
+        database.verify_files()?;
+        earlier.map_or(Ok(()), |finding| database.check_again(&finding))?;
+        Ok(database)
+    }
+
+    /// The same, for a caller that needs only the error.
+    pub(crate) fn open(dir: &Path, sizes: &Sizes) -> Result<Self, StoreError> {
+        Self::open_reporting(dir, sizes, &DamageLog::default())
+    }
+
+    /// Verifies a store that stopped because of damage: an operator may have restored the file.
+    fn check_again(&self, finding: &Finding) -> Result<(), StoreError> {
+        if finding.kind == FileKind::Blob {
+            self.report_blob_file(&finding.path, &finding.problem);
+        } else {
+            self.verify_tables()?;
+        }
+        let marker = self.dir().join(DAMAGED);
+        fs::remove_file(&marker).map_err(StoreError::file(&marker))
+    }
+
+    /// Syncs the watermark if it has advanced.
+    pub(crate) fn checkpoint(&self) -> Result<(), StoreError> {
+        if !self.watermark.is_ahead() {
+            return Ok(());
+        }
+        self.watermark.checkpoint().map_err(StoreError::file(self.dir()))
+    }
+
+    /// Flushes all buffers to table files, so that nothing depends on the WAL. The new WAL then gets
+    /// one row: its sequence number shows the next start, without a second opening of the database,
+    /// that the watermark is reached.
+    pub(crate) fn flush_for_stop(&self) -> Result<(), StoreError> {
+        self.write_buffers()?;
+        let mut batch = self.batch();
+        batch.put(Family::Meta, keys::STOPPED_AT, &Timestamp::now().0.to_be_bytes());
+        self.write(batch, false)?;
+        self.watermark.checkpoint().map_err(StoreError::file(self.dir()))
+    }
+}

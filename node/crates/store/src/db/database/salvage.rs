@@ -1,0 +1,237 @@
+//! Copies what can be read of a damaged database into a new one. The damaged one is only read.
+//!
+//! Rows come from the table files, by way of the manifest where that still opens them. Where it does
+//! not, and for the keys of a corrupt block, they come from a second view that RocksDB's repair builds
+//! from the intact table files. The readable records of the WAL are then written on top.
+
+use std::collections::HashMap;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use convoy_base::id::GroupId;
+use convoy_state::machine::BodyPart;
+use rocksdb::{ColumnFamily, DB, Options, WriteBatch};
+
+use super::open::families;
+use super::options::database_options;
+use super::{Database, Family, Sizes};
+use crate::db::integrity::blob::{self, Key, Record};
+use crate::db::integrity::wal::{self, Item};
+use crate::db::integrity::watermark::Mark;
+use crate::db::integrity::{self, check_manifest};
+use crate::db::{StoreError, keys};
+
+/// Bytes of rows that are written at a time.
+const BATCH_BYTES: usize = 1 << 20;
+/// Keys are treated as numbers of this length when a corrupt block is skipped.
+const KEY_BYTES: usize = 640;
+
+/// The keys from the first up to the second, or to the end.
+type Span = (Vec<u8>, Option<Vec<u8>>);
+
+/// A damaged database, opened for reading.
+pub(crate) struct Wreck {
+    dir: PathBuf,
+    /// The table files as the manifest describes them.
+    listed: Option<DB>,
+    /// The table files that are intact.
+    intact: Option<DB>,
+    /// The records of all blob files, with the place of their file in `blob_files`.
+    blobs: HashMap<Key, Vec<(usize, Record)>>,
+    blob_files: Vec<PathBuf>,
+    /// What could not be read, one line for each file.
+    pub(crate) unreadable: Vec<String>,
+}
+
+impl Wreck {
+    /// Opens the database in `dir`. The two views are hard links in the new directory `scratch`.
+    pub(crate) fn open(dir: &Path, scratch: &Path) -> Result<Self, StoreError> {
+        Self::try_open(dir, scratch).map_err(StoreError::file(dir))
+    }
+
+    fn try_open(dir: &Path, scratch: &Path) -> io::Result<Self> {
+        let mut unreadable = Vec::new();
+        let listed = match check_manifest(dir, Mark::read(dir).unwrap_or_default().as_ref())? {
+            Some(finding) => Err(finding.to_string()),
+            None => open_listed(dir, &scratch.join("listed"))?,
+        };
+        let listed = listed.map_err(|why| unreadable.push(why)).ok();
+        let intact = open_intact(dir, &scratch.join("intact"), &mut unreadable)?;
+        let blob_files: Vec<_> =
+            integrity::numbered(dir, "blob")?.into_iter().map(|f| f.1).collect();
+        let mut blobs: HashMap<_, Vec<_>> = HashMap::new();
+        for (place, path) in blob_files.iter().enumerate() {
+            let note = |record: Record| blobs.entry(record.key).or_default().push((place, record));
+            blob::list(&File::open(path)?, note)?;
+        }
+        Ok(Self { dir: dir.to_owned(), listed, intact, blobs, blob_files, unreadable })
+    }
+
+    /// Copies all rows except the bodies in table and blob files, which [`Self::body`] reads.
+    pub(crate) fn copy_to(&mut self, target: &Database) -> Result<(), StoreError> {
+        for family in Database::table_families() {
+            let all = (Vec::new(), None);
+            let gaps = match &self.listed {
+                Some(listed) => copy_rows(listed, family, all, target)?,
+                None => vec![all],
+            };
+            for (intact, gap) in self.intact.iter().cycle().zip(gaps) {
+                copy_rows(intact, family, gap, target)?;
+            }
+        }
+        let logs = integrity::numbered(&self.dir, "log").map_err(StoreError::file(&self.dir))?;
+        logs.iter().try_for_each(|(_, path)| self.replay(path, target))
+    }
+
+    /// Both databases number their families alike, so the write batches fit as they are.
+    fn replay(&mut self, path: &Path, target: &Database) -> Result<(), StoreError> {
+        let (mut written, mut first_flaw) = (Ok(()), None);
+        let file = File::open(path).map_err(StoreError::file(path))?;
+        let read = wal::read(file, |item| match item {
+            Item::Record { bytes, .. } if written.is_ok() => {
+                written = target.db.write(WriteBatch::from_data(bytes));
+            }
+            Item::Record { .. } => {}
+            Item::Flaw { at } => first_flaw = first_flaw.or(Some(at)),
+        });
+        read.map_err(StoreError::file(path))?;
+        if let Some(at) = first_flaw {
+            let path = path.display();
+            self.unreadable.push(format!(
+                "log file {path}: unreadable at byte {at}; its intact records were used"
+            ));
+        }
+        written.map_err(target.failed("writing"))
+    }
+
+    /// A part of a body, if it is intact and has this size.
+    pub(crate) fn body(&self, group: GroupId, part: BodyPart, size_bytes: u64) -> Option<Vec<u8>> {
+        let key = keys::body(group, part);
+        let get = |db: &DB| db.get_cf(db.cf_handle(Family::Body.name())?, key).ok()?;
+        let fits = |bytes: &Vec<u8>| bytes.len() as u64 == size_bytes;
+        let by_table = self.listed.iter().chain(&self.intact).filter_map(get).find(fits);
+        by_table.or_else(|| {
+            let records = self.blobs.get(&key)?.iter().filter(|(_, r)| r.size_bytes == size_bytes);
+            let read = |(place, record): &(usize, Record)| {
+                record.read(&File::open(&self.blob_files[*place]).ok()?)
+            };
+            // A discarded log entry may have used the same key: never guess between two bodies.
+            let mut copies = records.map(read);
+            let first = copies.next()??;
+            copies.all(|other| other.as_ref() == Some(&first)).then_some(first)
+        })
+    }
+}
+
+fn link(dir: &Path, view: &Path, extensions: &[&str]) -> io::Result<()> {
+    fs::create_dir_all(view)?;
+    for extension in extensions {
+        for (number, path) in integrity::numbered(dir, extension)? {
+            fs::hard_link(path, integrity::file_path(view, number, extension))?;
+        }
+    }
+    Ok(())
+}
+
+/// Opens the table files by the manifest, without the WAL. The inner error says why that fails.
+fn open_listed(dir: &Path, view: &Path) -> io::Result<Result<DB, String>> {
+    link(dir, view, &["sst", "blob"])?;
+    let (number, manifest) = integrity::manifest(dir)?.ok_or(io::ErrorKind::InvalidData)?;
+    fs::copy(manifest, view.join(format!("MANIFEST-{number:06}")))?;
+    fs::copy(dir.join("CURRENT"), view.join("CURRENT"))?;
+    let sizes = Sizes::default();
+    let mut options = database_options(&sizes);
+    options.set_track_and_verify_wals_in_manifest(false);
+    let opened = DB::open_cf_descriptors_read_only(&options, view, families(&sizes), false);
+    let original = |text: String| text.replace(&*view.to_string_lossy(), &dir.to_string_lossy());
+    Ok(opened.map_err(|error| original(error.into_string())))
+}
+
+/// Opens the table files that RocksDB's repair reads without an error.
+fn open_intact(dir: &Path, view: &Path, unreadable: &mut Vec<String>) -> io::Result<Option<DB>> {
+    let tables = integrity::numbered(dir, "sst")?;
+    if tables.is_empty() {
+        return Ok(None);
+    }
+    link(dir, view, &["sst"])?;
+    let mut options = Options::default();
+    // The repair leaves all files in level 0, in any order.
+    options.set_paranoid_checks(false);
+    DB::repair(&options, view).map_err(io::Error::other)?;
+    for (number, path) in tables {
+        if !integrity::file_path(view, number, "sst").exists() {
+            unreadable.push(format!("table file {}: it is corrupt or truncated", path.display()));
+        }
+    }
+    let names = DB::list_cf(&options, view).map_err(io::Error::other)?;
+    DB::open_cf_for_read_only(&options, view, names, false).map(Some).map_err(io::Error::other)
+}
+
+/// Copies the rows of a span, and returns the spans that cannot be read.
+fn copy_rows(
+    source: &DB,
+    family: Family,
+    (from, to): Span,
+    target: &Database,
+) -> Result<Vec<Span>, StoreError> {
+    let Some(handle) = source.cf_handle(family.name()) else { return Ok(Vec::new()) };
+    let (mut gaps, mut next, mut batch) = (Vec::new(), Some(from), target.batch());
+    while let Some(mut from) = next.take() {
+        let mut rows = source.raw_iterator_cf(handle);
+        rows.seek(&from);
+        let is_wanted = |(key, _): &(&[u8], &[u8])| to.as_deref().is_none_or(|to| *key < to);
+        while let Some((key, value)) = rows.item().filter(is_wanted) {
+            batch.put(family, key, value);
+            from = [key, &[0]].concat();
+            if batch.size_bytes() >= BATCH_BYTES {
+                target.write(std::mem::replace(&mut batch, target.batch()), false)?;
+            }
+            rows.next();
+        }
+        if rows.status().is_err() {
+            next = first_readable(source, handle, &from);
+            gaps.push((from, next.clone()));
+        }
+    }
+    target.write(batch, false)?;
+    Ok(gaps)
+}
+
+/// The lowest key above `from` at which a seek succeeds. The keys of a corrupt block are not known,
+/// so this is a galloping search over all possible keys.
+fn first_readable(source: &DB, family: &ColumnFamily, from: &[u8]) -> Option<Vec<u8>> {
+    let fails = |key: &Vec<u8>| {
+        let mut rows = source.raw_iterator_cf(family);
+        rows.seek(key);
+        rows.status().is_err()
+    };
+    let mut failing = from.to_vec();
+    failing.resize(KEY_BYTES.max(from.len()), 0);
+    let mut bit = 0;
+    while let Some(further) = plus_power_of_two(&failing, bit).filter(fails) {
+        (failing, bit) = (further, bit + 1);
+    }
+    for bit in (0..bit).rev() {
+        failing = plus_power_of_two(&failing, bit).filter(fails).unwrap_or(failing);
+    }
+    let mut readable = plus_power_of_two(&failing, 0)?;
+    // A row's own key has no padding, and would sort before the padded one.
+    let length = readable.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    readable.truncate(length);
+    Some(readable)
+}
+
+/// Adds `2^bit` to a big-endian number; `None` on overflow.
+fn plus_power_of_two(number: &[u8], bit: usize) -> Option<Vec<u8>> {
+    let mut sum = number.to_vec();
+    let mut carry = 1_u8 << (bit % 8);
+    for byte in sum.iter_mut().rev().skip(bit / 8) {
+        let (added, overflows) = byte.overflowing_add(carry);
+        (*byte, carry) = (added, u8::from(overflows));
+        if !overflows {
+            break;
+        }
+    }
+    (carry == 0).then_some(sum)
+}

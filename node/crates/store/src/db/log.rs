@@ -1,0 +1,498 @@
+//! The log of one group: its end in memory, the rest in the database.
+//!
+//! An entry can be read as soon as it is appended. It leaves memory only when it is on stable
+//! storage and applied, and more than the tail's share of bytes is there; when the state lags far
+//! behind, also before it is applied.
+
+mod disk;
+mod recovery;
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::pin::pin;
+use std::sync::Arc;
+
+use convoy_base::id::GroupId;
+use convoy_proto::storage as proto;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+
+pub(crate) use self::disk::{expected_part, verify_entries};
+use self::disk::{index_of, read};
+use super::committer::{Committer, Done, Write};
+use super::database::{Database, Family, decode};
+use super::entry::{LogEntry, LogId};
+use super::log_size::Weight;
+use super::reader::Reader;
+use super::{StoreError, keys};
+
+/// A state that waits, perhaps for room on a disk, does not keep more than so many shares of the log
+/// in memory.
+const SHARES_MAX: usize = 4;
+/// Bytes of entries that everybody has, before they are removed. While they are young they are in
+/// buffers only, and need not be written a second time.
+const WORTH_BYTES: u64 = 1 << 20;
+/// A log may take so many times its share of the disk while a member that answers lacks entries of it.
+const CATCH_UP_SHARES: u64 = 8;
+/// Looks at a log that is changing, until memory and database agree.
+const READ_TRIES: usize = 8;
+
+/// Where a log begins and ends.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Extent {
+    /// The last entry removed from the front.
+    pub purged: Option<LogId>,
+    /// The last entry; `purged` when the log is empty.
+    pub last: Option<LogId>,
+}
+
+/// The log. Written by one task at a time, read by many.
+pub struct GroupLog {
+    group: GroupId,
+    committer: Committer,
+    reader: Reader,
+    tail: Arc<Mutex<Tail>>,
+    /// Rings when `durable` grows, and when it never will again.
+    synced: Arc<Notify>,
+    /// Entries up to this one are kept for no replica.
+    given_up: watch::Sender<u64>,
+    /// Held by a truncation, and shared by repairs of bodies, which must not outlive their entries.
+    truncating: tokio::sync::RwLock<()>,
+}
+
+#[derive(Default)]
+struct Tail {
+    extent: Extent,
+    /// Index of the first entry; beyond the last one when the log is empty.
+    first: u64,
+    /// Records up to this entry are gone from the database too.
+    removed: u64,
+    vote: Option<proto::Vote>,
+    /// The last entries, without a hole, up to `extent.last`.
+    entries: VecDeque<LogEntry>,
+    bytes: usize,
+    limit_bytes: usize,
+    /// Entries up to here are on stable storage.
+    durable: u64,
+    /// A write failed: nothing more gets durable.
+    failed: bool,
+    /// Entries up to here are applied.
+    applied: u64,
+    /// All members have the entries up to here.
+    everywhere: u64,
+    /// The first entry that a member lacks of those that answer, where this node leads them.
+    lacking: Option<u64>,
+    weight: Weight,
+    /// The last entry that an earlier replica on this node may have acknowledged.
+    left: Option<LogId>,
+    /// The earlier replica was lost, and its vote and last entry are not known yet.
+    is_rejoining: bool,
+    /// No entry beyond this one has been in the log since it was opened.
+    highest: u64,
+    /// Counts appends and removals of the whole log.
+    changes: u64,
+}
+
+impl GroupLog {
+    /// Reads where the log stands. Blocks.
+    pub(crate) fn open(
+        group: GroupId,
+        database: &Database,
+        committer: Committer,
+        reader: Reader,
+        limit_bytes: usize,
+    ) -> Result<Self, StoreError> {
+        let vote = database.message(Family::Meta, &keys::meta(group, keys::Meta::Vote))?;
+        let purged: Option<proto::LogId> =
+            database.message(Family::Meta, &keys::meta(group, keys::Meta::Purged))?;
+        let purged = purged.map(LogId::from);
+        let after = purged.map_or(0, |p| p.index + 1);
+        let (from, to) = (keys::log(group, after), keys::group_end(group));
+        let first = match database.scan(Family::Log, &from, &to, 1)?.first() {
+            Some(row) => index_of(group, &row.key)?,
+            None => after,
+        };
+        let left: Option<proto::LogId> =
+            database.message(Family::Meta, &keys::meta(group, keys::Meta::Left))?;
+        let last = match database.last(Family::Log, &from, &to)? {
+            Some(row) => {
+                let index = index_of(group, &row.key)?;
+                Some(LogId { term: decode::<proto::LogRecord>(&row.value)?.term, index })
+            }
+            None => purged,
+        };
+        let tail = Tail {
+            extent: Extent { purged, last },
+            first,
+            removed: purged.map_or(0, |p| p.index),
+            vote,
+            limit_bytes,
+            durable: last.map_or(0, |l| l.index),
+            weight: Weight::estimate(group, database, first..last.map_or(0, |l| l.index + 1))?,
+            left: left.map(LogId::from),
+            highest: last.map_or(0, |l| l.index),
+            ..Tail::default()
+        };
+        let (tail, synced) = (Arc::new(Mutex::new(tail)), Arc::default());
+        let given_up = watch::Sender::new(0);
+        Ok(Self {
+            group,
+            committer,
+            reader,
+            tail,
+            synced,
+            given_up,
+            truncating: tokio::sync::RwLock::default(),
+        })
+    }
+
+    /// Where the log begins and ends.
+    pub(crate) fn extent(&self) -> Extent {
+        self.tail.lock().extent
+    }
+
+    /// The vote that is on stable storage.
+    pub(crate) fn vote(&self) -> Option<proto::Vote> {
+        self.tail.lock().vote
+    }
+
+    /// The last entry of an earlier replica, which was removed from here. Others have counted on it:
+    /// who has less than that gets no vote from this node.
+    pub(crate) fn left(&self) -> Option<LogId> {
+        self.tail.lock().left
+    }
+
+    /// Is there as much as there ever was? Else this node must not lead.
+    pub(crate) fn is_whole(&self) -> bool {
+        let tail = self.tail.lock();
+        !tail.is_rejoining && tail.left <= tail.extent.last
+    }
+
+    /// Forgets all but the vote: log and bodies were removed from the database, and nobody writes.
+    pub(crate) fn clear(&self, left: Option<LogId>) {
+        let mut tail = self.tail.lock();
+        let Tail { vote, limit_bytes, changes, .. } = *tail;
+        *tail = Tail { vote, limit_bytes, left, changes: changes + 1, ..Tail::default() };
+    }
+
+    /// Replaces the vote; it is on stable storage afterwards.
+    pub(crate) async fn save_vote(&self, vote: proto::Vote) -> Result<(), StoreError> {
+        self.committer.write(self.group, Write::Vote(vote)).await?;
+        self.tail.lock().vote = Some(vote);
+        Ok(())
+    }
+
+    /// Waits until all that was appended before is on stable storage.
+    pub(crate) async fn settled(&self) -> Result<(), StoreError> {
+        self.committer.write(self.group, Write::Append(Vec::new())).await
+    }
+
+    /// Adds entries that follow the last one. They can be read at once; `done` is called when they
+    /// are on stable storage.
+    pub(crate) fn append(&self, entries: Vec<LogEntry>, done: Done) -> Result<(), StoreError> {
+        let Some(end) = self.tail.lock().push(&entries)? else {
+            done(Ok(()));
+            return Ok(());
+        };
+        let (tail, synced) = (self.tail.clone(), self.synced.clone());
+        let written: Done = Box::new(move |result| {
+            match &result {
+                Ok(()) => tail.lock().set_durable(end),
+                Err(_) => tail.lock().failed = true,
+            }
+            synced.notify_waiters();
+            done(result);
+        });
+        self.committer.send(self.group, Write::Append(entries), written);
+        Ok(())
+    }
+
+    /// Waits until this entry, and those before it, are on stable storage. What is not in the log is
+    /// not waited for.
+    pub(crate) async fn stored(&self, index: u64) -> Result<(), StoreError> {
+        loop {
+            let mut rings = pin!(self.synced.notified());
+            // What rings after the look must not be missed.
+            rings.as_mut().enable();
+            {
+                let tail = self.tail.lock();
+                let last = tail.extent.last.map_or(0, |last| last.index);
+                if tail.durable >= index.min(last) {
+                    return Ok(());
+                }
+                if tail.failed {
+                    return Err(StoreError::Failed);
+                }
+            }
+            rings.await;
+        }
+    }
+
+    /// Removes all entries after this index.
+    pub(crate) async fn truncate_after(&self, after: Option<LogId>) -> Result<(), StoreError> {
+        let from = after.map_or(0, |a| a.index + 1);
+        let _no_repairs = self.truncating.write().await;
+        let end = self.tail.lock().truncate(from, after);
+        self.committer.write(self.group, Write::Truncate(from..end)).await?;
+        let mut tail = self.tail.lock();
+        tail.durable = tail.durable.min(from.saturating_sub(1));
+        Ok(())
+    }
+
+    /// Removes entries up to this one, which may lie beyond the end of the log.
+    pub(crate) async fn purge(&self, upto: LogId) -> Result<(), StoreError> {
+        self.tail.lock().purge(upto);
+        self.committer.write(self.group, Write::Purge(upto)).await?;
+        let mut tail = self.tail.lock();
+        tail.removed = tail.removed.max(upto.index);
+        Ok(())
+    }
+
+    /// Up to which entry the records are gone for good. Bodies go after them and never before: a
+    /// start does not read a record whose body is missing.
+    pub(crate) fn removed(&self) -> u64 {
+        self.tail.lock().removed
+    }
+
+    /// Up to which entry nobody needs the log: all members have it, or the rest takes `limit_bytes`
+    /// already. `None` when that would not be worth a purge, or when nothing of it is applied.
+    pub(crate) fn dispensable(&self, limit_bytes: u64) -> Option<u64> {
+        self.tail.lock().dispensable(limit_bytes)
+    }
+
+    /// Up to which entry all members have the log, as far as is known here.
+    pub(crate) fn everywhere(&self) -> u64 {
+        self.tail.lock().everywhere
+    }
+
+    /// Says that all members have the entries up to this one.
+    pub(crate) fn set_everywhere(&self, index: u64) {
+        let mut tail = self.tail.lock();
+        tail.everywhere = tail.everywhere.max(index);
+    }
+
+    /// Says which entry is the first that a member lacks of those that answer.
+    pub(crate) fn set_lacking(&self, first: Option<u64>) {
+        self.tail.lock().lacking = first;
+    }
+
+    /// Says that the entries up to this one go, whoever lacks them.
+    pub(crate) fn give_up(&self, upto: u64) {
+        self.given_up.send_if_modified(|known| {
+            let is_more = upto > *known;
+            *known = upto.max(*known);
+            is_more
+        });
+    }
+
+    /// Up to which entry the log is kept for no replica.
+    pub(crate) fn given_up(&self) -> watch::Receiver<u64> {
+        self.given_up.subscribe()
+    }
+
+    /// Says how far the state is applied, so that the entries before may leave memory.
+    pub(crate) fn set_applied(&self, index: u64) {
+        let mut tail = self.tail.lock();
+        tail.applied = tail.applied.max(index);
+        tail.evict();
+    }
+
+    /// All entries of `range` that the log has; with a byte limit only the first of them, but at
+    /// least one.
+    pub(crate) async fn read(
+        &self,
+        range: Range<u64>,
+        limit_bytes: Option<usize>,
+    ) -> Result<Vec<LogEntry>, StoreError> {
+        let limit = limit_bytes.unwrap_or(usize::MAX);
+        for _ in 0..READ_TRIES {
+            let (on_disk, in_memory) = self.tail.lock().read(range.clone(), limit);
+            if on_disk.is_empty() {
+                return Ok(in_memory);
+            }
+            let (group, expected) = (self.group, on_disk.end);
+            let found = self.reader.read(move |db| read(db, group, on_disk, limit)).await?;
+            let size: usize = found.iter().map(LogEntry::size_bytes).sum();
+            if size >= limit {
+                return Ok(found);
+            }
+            if found.last().is_some_and(|last| last.id.index + 1 == expected) {
+                return Ok(join(found, size, in_memory, limit));
+            }
+            // The log was purged or truncated between the two looks.
+        }
+        Err(StoreError::Damaged(format!("the log of {} has a hole in {range:?}", self.group)))
+    }
+}
+
+/// Adds entries from memory to those from the database, up to the limit.
+fn join(
+    mut entries: Vec<LogEntry>,
+    mut size: usize,
+    in_memory: Vec<LogEntry>,
+    limit: usize,
+) -> Vec<LogEntry> {
+    for entry in in_memory {
+        if size >= limit {
+            break;
+        }
+        size += entry.size_bytes();
+        entries.push(entry);
+    }
+    entries
+}
+
+impl Tail {
+    /// Index of the last entry, if there are any in `entries`.
+    fn push(&mut self, entries: &[LogEntry]) -> Result<Option<u64>, StoreError> {
+        for entry in entries {
+            if let Some(last) = self.extent.last
+                && entry.id.index != last.index + 1
+            {
+                let what = format!("entry {:?} appended after {last:?}", entry.id);
+                return Err(StoreError::Damaged(what));
+            }
+            if self.extent.last == self.extent.purged {
+                self.first = entry.id.index;
+            }
+            self.extent.last = Some(entry.id);
+            self.highest = self.highest.max(entry.id.index);
+            self.changes += 1;
+            self.bytes += entry.size_bytes();
+            self.weight.add(entry.id.index, entry.size_bytes() as u64);
+            self.entries.push_back(entry.clone());
+        }
+        Ok(entries.last().map(|e| e.id.index))
+    }
+
+    fn set_durable(&mut self, index: u64) {
+        self.durable = self.durable.max(index);
+        self.evict();
+    }
+
+    fn evict(&mut self) {
+        while let Some(front) = self.entries.front().map(|e| e.id.index) {
+            let shares = if front <= self.applied { 1 } else { SHARES_MAX };
+            let full = self.bytes > self.limit_bytes.saturating_mul(shares);
+            if !full || front > self.durable {
+                return;
+            }
+            self.pop_front();
+        }
+    }
+
+    fn pop_front(&mut self) {
+        if let Some(entry) = self.entries.pop_front() {
+            self.bytes -= entry.size_bytes();
+        }
+    }
+
+    /// Returns the index after the last entry that the log had.
+    fn truncate(&mut self, from: u64, last: Option<LogId>) -> u64 {
+        let end = self.extent.last.map_or(0, |l| l.index + 1);
+        while self.entries.back().is_some_and(|e| e.id.index >= from) {
+            if let Some(entry) = self.entries.pop_back() {
+                self.bytes -= entry.size_bytes();
+            }
+        }
+        if self.extent.last.is_some_and(|l| l.index >= from) {
+            self.extent.last = last.or(self.extent.purged);
+        }
+        end
+    }
+
+    fn purge(&mut self, upto: LogId) {
+        while self.entries.front().is_some_and(|e| e.id.index <= upto.index) {
+            self.pop_front();
+        }
+        self.extent.purged = self.extent.purged.max(Some(upto));
+        self.first = self.first.max(upto.index + 1);
+        self.weight.purge(upto.index);
+        if self.extent.last.is_none_or(|l| l.index < upto.index) {
+            self.extent.last = Some(upto);
+            self.durable = self.durable.max(upto.index);
+        }
+    }
+
+    fn dispensable(&self, limit_bytes: u64) -> Option<u64> {
+        let known = (self.weight.total() >= WORTH_BYTES).then_some(self.everywhere);
+        let upto = known.max(self.beyond(limit_bytes))?.min(self.applied);
+        (upto >= self.first).then_some(upto)
+    }
+
+    /// Up to which entry the log is too long. What a member lacks that answers is kept for longer: while
+    /// a snapshot is on its way to it the log goes on, and without what came since then it would need
+    /// another one, again and again.
+    fn beyond(&self, limit_bytes: u64) -> Option<u64> {
+        let upto = self.weight.beyond(limit_bytes)?;
+        let Some(lacking) = self.lacking else { return Some(upto) };
+        let most = self.weight.beyond(limit_bytes.saturating_mul(CATCH_UP_SHARES));
+        lacking.checked_sub(1).map(|last| last.min(upto)).max(most)
+    }
+
+    /// What of `range` must be read from the database, and what comes after it from memory.
+    fn read(&self, range: Range<u64>, limit_bytes: usize) -> (Range<u64>, Vec<LogEntry>) {
+        let end = self.extent.last.map_or(0, |l| l.index + 1);
+        let (start, end) = (range.start.max(self.first), range.end.min(end));
+        if start >= end {
+            return (0..0, Vec::new());
+        }
+        let memory = self.entries.front().map_or(end, |e| e.id.index);
+        let on_disk = start..memory.min(end);
+        let skip = usize::try_from(start.saturating_sub(memory)).unwrap_or(usize::MAX);
+        let (mut size, mut entries) = (0, Vec::new());
+        for entry in self.entries.iter().skip(skip) {
+            if entry.id.index >= end || size >= limit_bytes {
+                break;
+            }
+            size += entry.size_bytes();
+            entries.push(entry.clone());
+        }
+        (if on_disk.is_empty() { 0..0 } else { on_disk }, entries)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::db::testing::entry;
+
+    #[test]
+    fn a_state_that_lags_does_not_keep_the_log_in_memory() {
+        let one = entry(1, 1, "", &["0123456789"]).size_bytes();
+        let mut tail = Tail { limit_bytes: 2 * one, ..Tail::default() };
+        let first = |tail: &Tail| tail.entries.front().map(|e| e.id.index);
+        for index in 1..=20 {
+            tail.push(&[entry(1, index, "", &["0123456789"])]).unwrap();
+        }
+        tail.evict();
+        assert_eq!(first(&tail), Some(1), "not on stable storage");
+        tail.set_durable(20);
+        assert_eq!(first(&tail), Some(13), "not applied, but too many");
+        tail.applied = 20;
+        tail.evict();
+        assert_eq!(first(&tail), Some(19));
+    }
+
+    #[test]
+    fn who_catches_up_finds_what_came_while_it_got_a_snapshot() {
+        let one = entry(1, 1, "", &[]).size_bytes() as u64;
+        let mut tail = Tail { applied: 1600, ..Tail::default() };
+        for index in 1..=1600 {
+            tail.push(&[entry(1, index, "", &[])]).unwrap();
+        }
+        for (limit, lacking, expected) in [
+            (100, None, Some(1504)),
+            (100, Some(1590), Some(1504)),
+            (100, Some(1201), Some(1200)),
+            // It has nothing yet, and there is an end to what is kept for it.
+            (100, Some(0), Some(800)),
+            (300, Some(0), None),
+            // The disk is full.
+            (0, Some(0), Some(1584)),
+        ] {
+            tail.lacking = lacking;
+            assert_eq!(tail.dispensable(limit * one), expected, "{limit} {lacking:?}");
+        }
+    }
+}

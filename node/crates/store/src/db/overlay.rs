@@ -1,0 +1,186 @@
+//! Changes of entries that are being applied, over the state as it was before them.
+//!
+//! Reads see the changes, and below them those that are not in the database yet.
+
+use std::sync::Arc;
+
+use convoy_base::id::GroupId;
+use convoy_state::machine::{BodyPart, Changes, MachineError, Row, Table, View};
+
+use super::changes::{StateChanges, Visit};
+use super::database::{Database, Family, Frozen};
+use super::write_back::Recent;
+use super::{StoreError, keys};
+
+impl From<StoreError> for MachineError {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::Damaged(what) => Self::Inconsistent(what),
+            StoreError::Database { .. }
+            | StoreError::Failed
+            | StoreError::Busy
+            | StoreError::Files(_)
+            | StoreError::Closed => Self::Store(error.to_string()),
+        }
+    }
+}
+
+/// The changes of one group. Keys of rows are the machine's, without the prefix.
+pub(crate) struct Overlay<'a> {
+    database: &'a Database,
+    /// Of the same epoch; none when the group is not open.
+    recent: Option<Arc<Recent>>,
+    prefix: [u8; 6],
+    changes: StateChanges,
+}
+
+impl<'a> Overlay<'a> {
+    /// No changes over the state of `group` in `epoch`.
+    pub(crate) fn new(database: &'a Database, group: GroupId, epoch: u16) -> Self {
+        let recent = database.recents.of(group).filter(|recent| recent.epoch() == epoch);
+        let prefix = keys::state(group, epoch);
+        Self { database, recent, prefix, changes: StateChanges::default() }
+    }
+
+    fn full(&self, key: &[u8]) -> Vec<u8> {
+        [self.prefix.as_slice(), key].concat()
+    }
+
+    /// Writes the changes, not synced. For a database on which no applier runs.
+    pub(crate) fn write(self) -> Result<(), StoreError> {
+        let mut batch = self.database.batch();
+        self.changes.write_to(self.prefix, &mut batch);
+        self.database.write(batch, false)
+    }
+
+    /// Gives the changes.
+    pub(super) fn into_changes(self) -> StateChanges {
+        self.changes
+    }
+}
+
+impl View for Overlay<'_> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, MachineError> {
+        let owned = |value: Option<&[u8]>| value.map(<[u8]>::to_vec);
+        if let Some(now) = self.changes.of(table).get(key) {
+            return Ok(owned(now));
+        }
+        if let Some(recent) = &self.recent
+            && let Some(now) = recent.read().of(table).get(key)
+        {
+            return Ok(owned(now));
+        }
+        // What moved to the database since then is found there.
+        Ok(self.database.get(Family::Table(table), &self.full(key))?)
+    }
+
+    fn scan(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Row>, MachineError> {
+        self.page(table, from, to, limit, usize::MAX)
+    }
+
+    fn page(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+        max_bytes: usize,
+    ) -> Result<Vec<Row>, MachineError> {
+        if from >= to {
+            return Ok(Vec::new());
+        }
+        // Held all the time, so that no row is seen here and there, or nowhere.
+        let recent = self.recent.as_ref().map(|recent| recent.read());
+        let recent = recent.as_ref().map(|recent| recent.of(table));
+        let written = |visit: &mut Visit<'_>| {
+            let (family, from, to) = (Family::Table(table), self.full(from), self.full(to));
+            self.database
+                .each(family, &from, &to, |key, value| visit(&key[self.prefix.len()..], value))
+        };
+        let older = |visit: &mut Visit<'_>| match recent {
+            Some(recent) => recent.each(from, to, written, visit),
+            None => written(visit),
+        };
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut take = |key: &[u8], value: &[u8]| {
+            rows.push(Row { key: key.to_vec(), value: value.to_vec() });
+            bytes += key.len() + value.len();
+            rows.len() < limit && bytes < max_bytes
+        };
+        self.changes.of(table).each(from, to, older, &mut take)?;
+        rows.truncate(limit);
+        Ok(rows)
+    }
+}
+
+fn strip(row: &mut Row) {
+    row.key.drain(..6);
+}
+
+impl Changes for Overlay<'_> {
+    fn insert(&mut self, table: Table, key: Vec<u8>, value: Vec<u8>) {
+        self.changes.of_mut(table).insert(key, value);
+    }
+
+    fn put(&mut self, table: Table, key: &[u8], value: &[u8]) {
+        self.changes.of_mut(table).put(key.to_vec(), value.to_vec());
+    }
+
+    fn delete(&mut self, table: Table, key: &[u8]) {
+        self.changes.of_mut(table).delete(key.to_vec());
+    }
+
+    fn delete_range(&mut self, table: Table, from: &[u8], to: &[u8]) {
+        self.changes.of_mut(table).delete_range(from.to_vec(), to.to_vec());
+    }
+
+    fn release_body(&mut self, part: BodyPart) {
+        self.changes.released.push(part);
+    }
+}
+
+/// The state of a group in a frozen database.
+pub(crate) struct FrozenView<'a> {
+    /// The database at one moment.
+    pub frozen: &'a Frozen<'a>,
+    /// Group and epoch.
+    pub prefix: [u8; 6],
+}
+
+impl View for FrozenView<'_> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, MachineError> {
+        let key = [self.prefix.as_slice(), key].concat();
+        Ok(self.frozen.get(Family::Table(table), &key)?)
+    }
+
+    fn scan(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Row>, MachineError> {
+        self.page(table, from, to, limit, usize::MAX)
+    }
+
+    fn page(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+        max_bytes: usize,
+    ) -> Result<Vec<Row>, MachineError> {
+        let full = |key: &[u8]| [self.prefix.as_slice(), key].concat();
+        let family = Family::Table(table);
+        let mut rows = self.frozen.scan(family, &full(from), &full(to), limit, max_bytes)?;
+        rows.iter_mut().for_each(strip);
+        Ok(rows)
+    }
+}

@@ -1,0 +1,84 @@
+//! Bodies that could not be read, and the blob files that are under repair.
+//!
+//! Any reader may add a suspect. The repair task confirms it first, because a body is also absent
+//! when its message has just been finished. A body that no replica has any more is replaced by an
+//! empty value, its tombstone, which travels in log entries and snapshots like a body.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use convoy_base::id::GroupId;
+use convoy_state::machine::BodyPart;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+
+/// The most suspects that are kept. Others are added again when they are read the next time.
+const MAX_SUSPECTS: usize = 65_536;
+
+/// A part of a body in a group.
+pub(crate) type Place = (GroupId, BodyPart);
+
+/// What is known of a suspect.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Suspect {
+    /// The size that its message states.
+    pub size_bytes: Option<u64>,
+    /// The blob file in which it is damaged, once that is known.
+    pub file: Option<PathBuf>,
+}
+
+/// The suspects of a store.
+#[derive(Default)]
+pub(crate) struct Suspects {
+    parts: Mutex<BTreeMap<Place, Suspect>>,
+    files: Mutex<BTreeSet<PathBuf>>,
+    /// Held while the frames of blob files are restored.
+    pub(super) restoring: Mutex<()>,
+    /// Notified when a part is added.
+    pub(crate) part_added: Notify,
+    /// Notified when a file is added.
+    pub(crate) file_added: Notify,
+    /// Changes whenever the repair task has tried all parts once.
+    pub(crate) rounds: watch::Sender<()>,
+}
+
+impl Suspects {
+    pub(crate) fn add(&self, place: Place, size_bytes: Option<u64>) {
+        let mut parts = self.parts.lock();
+        if parts.len() < MAX_SUSPECTS && !parts.contains_key(&place) {
+            parts.insert(place, Suspect { size_bytes, file: None });
+            self.part_added.notify_one();
+        }
+    }
+
+    pub(crate) fn all(&self) -> BTreeMap<Place, Suspect> {
+        self.parts.lock().clone()
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.parts.lock().len()
+    }
+
+    pub(crate) fn set_file(&self, place: Place, file: PathBuf) {
+        self.parts.lock().entry(place).and_modify(|suspect| suspect.file = Some(file));
+    }
+
+    pub(crate) fn remove(&self, place: Place) {
+        self.parts.lock().remove(&place);
+    }
+
+    pub(super) fn add_file(&self, path: &Path) {
+        if self.files.lock().insert(path.to_owned()) {
+            self.file_added.notify_one();
+        }
+    }
+
+    /// The blob files whose repair is not complete.
+    pub(crate) fn files(&self) -> BTreeSet<PathBuf> {
+        self.files.lock().clone()
+    }
+
+    pub(crate) fn remove_file(&self, path: &Path) {
+        self.files.lock().remove(path);
+    }
+}

@@ -1,0 +1,4 @@
+//! Forwarding of proposals to the node that leads their group.
+
+pub(crate) mod leader_cache;
+pub(crate) mod proposals;

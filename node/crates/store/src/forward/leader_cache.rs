@@ -1,0 +1,204 @@
+//! Who leads groups that this node has no replica of.
+//!
+//! With more than three nodes no node has them all, and a leader speaks to its own replicas only.
+//! The others ask them: a node needs to know who leads the accounting group, who leases out a
+//! limit, and where to store a message when it leads no partition itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use convoy_base::clock::{Instant, monotonic};
+use convoy_base::id::{GroupId, NodeId};
+use convoy_proto::peer;
+use convoy_proto::peer::peer_client::PeerClient;
+use convoy_state::api::Peers;
+use convoy_state::meta::model::Cluster;
+use convoy_state::model::GroupFigures;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::task::JoinHandle;
+use tonic::{Code, Status};
+
+use crate::queue::{Member, Queue};
+
+/// How often is asked.
+const EVERY: Duration = Duration::from_millis(500);
+/// An answer that takes longer is not waited for.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// What nobody has confirmed for so long is not believed any more.
+const BELIEVED: Duration = Duration::from_secs(5);
+/// Refusals in a row after which this node takes itself for removed. Who went on alone by mistake
+/// refuses it, too; but then the others soon have a leader, and that one is not asked.
+const REFUSALS: u32 = 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Heard {
+    term: u64,
+    leader: NodeId,
+    at: Instant,
+}
+
+/// What others have said.
+#[derive(Debug, Default)]
+pub(crate) struct Leaders {
+    heard: Mutex<BTreeMap<GroupId, Heard>>,
+}
+
+impl Leaders {
+    /// The leader of a group, as others say.
+    pub(crate) fn of(&self, group: GroupId, now: Instant) -> Option<NodeId> {
+        let heard = self.heard.lock().get(&group).copied();
+        heard.filter(|heard| heard.at + BELIEVED > now).map(|heard| heard.leader)
+    }
+
+    /// Takes an answer. A later term is right; an earlier one was said by somebody who is behind.
+    fn take(&self, group: GroupId, leader: NodeId, term: u64, now: Instant) {
+        let mut all = self.heard.lock();
+        let known = all.get(&group).filter(|known| known.at + BELIEVED > now);
+        if known.is_none_or(|known| known.term <= term) {
+            all.insert(group, Heard { term, leader, at: now });
+        }
+    }
+}
+
+/// Should this node have a replica of the group?
+fn belongs(cluster: &Cluster, group: GroupId, node: NodeId) -> bool {
+    cluster.placement.get(&group).is_none_or(|placement| placement.names(node))
+}
+
+impl Queue {
+    /// The node that leads a group, as far as this node knows.
+    pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        let replica = self.groups.get(&group)?;
+        let here = replica.leader();
+        if here == Some(self.node) {
+            return here;
+        }
+        // Of itself this node knows better.
+        let heard = self.leaders.of(group, monotonic()).filter(|node| *node != self.node);
+        // A replica that was taken away remembers a leader of long ago.
+        if belongs(&self.meta.cluster.borrow(), group, self.node) {
+            here.or(heard)
+        } else {
+            heard.or_else(|| here.filter(|leader| replica.figures().hears(*leader, BELIEVED)))
+        }
+    }
+
+    /// Does another node lead it that was heard of lately?
+    pub(crate) fn is_served_elsewhere(&self, group: GroupId) -> bool {
+        let leader = self.leader_of(group).filter(|leader| *leader != self.node);
+        let now = monotonic();
+        let heard = self.groups.get(&group).and_then(|replica| replica.heard());
+        let is_heard = heard.is_some_and(|at| at + GroupFigures::SILENCE > now);
+        // Others name nobody whom they do not hear.
+        leader.is_some() && (is_heard || self.leaders.of(group, now) == leader)
+    }
+
+    /// What to ask of whom: of each replica of a group whose leader is not known from a replica
+    /// here.
+    fn leaders_to_ask(&self) -> BTreeMap<NodeId, BTreeSet<GroupId>> {
+        let cluster = Arc::clone(&self.meta.cluster.borrow());
+        if cluster.members.is_empty() {
+            // A new member that nobody has reached yet may have to say where it is.
+            let others = self.peers.known().into_iter().filter(|node| *node != self.node);
+            return others.map(|node| (node, BTreeSet::from([GroupId::META]))).collect();
+        }
+        let mut asks: BTreeMap<NodeId, BTreeSet<GroupId>> = BTreeMap::new();
+        for (group, placement) in &cluster.placement {
+            let here = self.groups.get(group).and_then(|group| group.leader());
+            if here == Some(self.node) || here.is_some() && placement.names(self.node) {
+                continue;
+            }
+            for node in placement.voters.iter().filter(|node| **node != self.node) {
+                asks.entry(*node).or_default().insert(*group);
+            }
+        }
+        asks
+    }
+}
+
+/// Asks as long as the queue is there.
+pub(crate) fn follow(queue: &Arc<Queue>) -> JoinHandle<()> {
+    tokio::spawn(run(Arc::downgrade(queue)))
+}
+
+async fn run(queue: Weak<Queue>) {
+    let mut refusals = 0;
+    loop {
+        let Some(strong) = queue.upgrade() else { return };
+        let (asks, peers) = (strong.leaders_to_ask(), strong.peers());
+        drop(strong);
+        let asked = asks.into_iter().map(|(node, groups)| ask(&*peers, node, groups));
+        let answers = join_all(asked).await;
+        let refusal = answers.iter().find_map(|answer| answer.as_ref().err().and_then(removal));
+        refusals = if refusal.is_some() { refusals + 1 } else { 0 };
+        if let Some(refusal) = refusal.filter(|_| refusals == REFUSALS) {
+            tracing::error!("{refusal}");
+        }
+        let replies: Vec<Said> = answers.into_iter().flatten().flatten().collect();
+        let Some(strong) = queue.upgrade() else { return };
+        let now = monotonic();
+        for (group, leader, term) in replies {
+            strong.leaders.take(group, leader, term, now);
+        }
+        drop(strong);
+        tokio::time::sleep(EVERY).await;
+    }
+}
+
+/// A group, its leader and the term.
+type Said = (GroupId, NodeId, u64);
+
+/// What a node says.
+async fn ask(
+    peers: &dyn Peers,
+    node: NodeId,
+    groups: BTreeSet<GroupId>,
+) -> Result<Vec<Said>, Status> {
+    let mut client = PeerClient::new(peers.channel(node).map_err(Status::unavailable)?);
+    let request = peer::LeadersRequest { groups: groups.iter().map(|group| group.0).collect() };
+    let reply = tokio::time::timeout(PATIENCE, client.leaders(request)).await;
+    let reply = reply.map_err(|_| Status::deadline_exceeded("no answer"))??;
+    let leaders = reply.into_inner().leaders.into_iter();
+    let read = leaders.map(|said| (GroupId(said.group), NodeId(said.node_id), said.term));
+    Ok(read.filter(|(group, ..)| groups.contains(group)).collect())
+}
+
+/// A member may ask everything. Who may not is none any more, and reads here what to do.
+fn removal(refused: &Status) -> Option<&str> {
+    (refused.code() == Code::PermissionDenied).then(|| refused.message())
+}
+
+/// Answers another node: the leaders of those groups that have a replica here.
+pub(crate) fn answer(
+    members: &BTreeMap<GroupId, Member>,
+    request: &peer::LeadersRequest,
+) -> peer::LeadersReply {
+    let wanted: BTreeSet<GroupId> = request.groups.iter().map(|group| GroupId(*group)).collect();
+    let said = |group: &GroupId| {
+        let (leader, term) = members.get(group)?.group.leader_of_replica()?;
+        Some(peer::leaders_reply::Leader { group: group.0, node_id: leader.0, term })
+    };
+    peer::LeadersReply { leaders: wanted.iter().filter_map(said).collect() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_term_is_right_until_nobody_confirms_it() {
+        let (leaders, start) = (Leaders::default(), monotonic());
+        let (group, after) = (GroupId(3), |ms| start + Duration::from_millis(ms));
+        assert_eq!(leaders.of(group, start), None);
+        leaders.take(group, NodeId(1), 4, start);
+        leaders.take(group, NodeId(2), 3, after(100));
+        assert_eq!(leaders.of(group, after(100)), Some(NodeId(1)), "an earlier term");
+        leaders.take(group, NodeId(3), 5, after(200));
+        assert_eq!(leaders.of(group, after(5100)), Some(NodeId(3)));
+        assert_eq!(leaders.of(group, after(5200)), None, "not confirmed");
+        leaders.take(group, NodeId(1), 2, after(5300));
+        assert_eq!(leaders.of(group, after(5300)), Some(NodeId(1)), "the only one who speaks");
+    }
+}

@@ -1,0 +1,7 @@
+//! Store maintenance: log purging, disk space, removal of replicas and unsafe recovery.
+
+pub(crate) mod disk_space;
+pub(crate) mod force_new_cluster;
+mod format_level;
+pub(crate) mod housekeeping;
+pub(crate) mod replica_gc;

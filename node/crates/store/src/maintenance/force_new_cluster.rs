@@ -1,0 +1,134 @@
+//! What an operator does when all other nodes are lost for good: this one goes on without their votes.
+//!
+//! A majority of each group is gone, and nobody can change the members of a group without one. So each
+//! log gets entries here that name this node alone, as if it had led, and the cluster forgets the
+//! others: should one come back, this node does not listen to it, and its log stays as it is. What
+//! others had stored and this node had not yet is lost; what was not committed yet is, from the next
+//! start on.
+
+use std::iter::repeat_n;
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, NodeId};
+use convoy_proto::storage as proto;
+use convoy_state::command::{self, Draft, Proposal};
+use convoy_state::damage::DamageLog;
+use convoy_state::format::FORMATS;
+use convoy_state::meta::force_new_cluster::without_others;
+use convoy_state::meta::model::{Change, Cluster};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::api::meta::addresses;
+use crate::db::StoreError;
+use crate::db::applier::Applier;
+use crate::db::entry::{LogEntry, LogId, Payload};
+use crate::db::log::GroupLog;
+use crate::open::open_store;
+use crate::queue::{QueueError, QueueOptions};
+
+/// A node that lives answers within this time.
+const ANSWER: Duration = Duration::from_secs(2);
+/// Empty entries that come first. The others may have had as many beyond the end of a log here, and
+/// accounting may know their numbers: it takes the rows of an entry once.
+const SKIPPED: usize = 10_000;
+
+type Groups = [(GroupId, Arc<GroupLog>, Applier)];
+
+/// Makes this node the only member of its cluster and of every group. The queue must not be open.
+///
+/// # Errors
+///
+/// When another member answers at its address, when this node has no replica of some group, and when
+/// the store fails. After the first two nothing has changed; after the last, call it again.
+pub async fn survive(options: QueueOptions) -> Result<(), QueueError> {
+    let me = options.node;
+    let opened = tokio::task::spawn_blocking(move || open_store(options, &DamageLog::default()))
+        .await
+        .map_err(|error| QueueError::Group(error.to_string()))??;
+    let cluster = Arc::clone(&opened.meta.cluster.borrow());
+    let done = alone(me, &cluster, &opened.groups).await;
+    opened.threads.stop(&opened.reader).await;
+    done
+}
+
+async fn alone(me: NodeId, cluster: &Cluster, groups: &Groups) -> Result<(), QueueError> {
+    if let Some(reason) = hindrance(me, cluster, groups).await {
+        return Err(QueueError::Group(reason));
+    }
+    for (group, log, applier) in groups {
+        let then = (*group == GroupId::META)
+            .then(|| in_one_entry(&without_others(me, cluster), cluster.level));
+        take(me, log, applier, then).await?;
+    }
+    Ok(())
+}
+
+/// Why this node must not go on alone, or cannot.
+async fn hindrance(me: NodeId, cluster: &Cluster, groups: &Groups) -> Option<String> {
+    if let Some((group, ..)) = groups.iter().find(|(_, log, _)| log.is_rejoining()) {
+        return Some(format!("{group} is not rebuilt yet: add --salvage to use the damaged store"));
+    }
+    if !cluster.members.contains_key(&me) {
+        return Some(format!("{me} has not heard yet who is in its cluster"));
+    }
+    for (node, address) in addresses(cluster) {
+        let answers =
+            node != me && matches!(timeout(ANSWER, TcpStream::connect(&address)).await, Ok(Ok(_)));
+        if answers {
+            return Some(format!(
+                "{node} is not lost: something answers at {address}. Two that go on apart send the \
+                 same mail"
+            ));
+        }
+    }
+    // Of a partition that has moved away, something old may be here.
+    let is_elsewhere = |group: &GroupId| {
+        let placement = cluster.placement.get(group);
+        placement.is_some_and(|placement| placement.reached && !placement.names(me))
+    };
+    let is_missing = |(group, log, applier): &&(GroupId, Arc<GroupLog>, Applier)| {
+        is_elsewhere(group) || log.extent().last.is_none() && applier.applied().is_none()
+    };
+    let (missing, ..) = groups.iter().find(is_missing)?;
+    Some(format!("{missing} was on other nodes only"))
+}
+
+fn in_one_entry(changes: &[Change], level: u32) -> Proposal {
+    let mut drafts: Vec<Draft> = changes.iter().map(Draft::cluster).collect();
+    command::entry(FORMATS.to_write(level), Timestamp::now(), drafts.iter_mut())
+}
+
+/// Makes `me` the only member of a group, whose machine gets `then`.
+async fn take(
+    me: NodeId,
+    log: &GroupLog,
+    applier: &Applier,
+    then: Option<Proposal>,
+) -> Result<(), StoreError> {
+    let applied = applier.applied().and_then(|applied| applied.log_id).map(LogId::from);
+    // A state that came in a snapshot just before the end may be ahead of the log.
+    if let Some(applied) = applied
+        && Some(applied.index) > log.extent().last.map(|last| last.index)
+    {
+        log.purge(applied).await?;
+    }
+    let last = log.extent().last.unwrap_or_default();
+    let voted = log.vote().map_or(0, |vote| vote.term);
+    let term = last.term.max(voted).max(log.left().map_or(0, |left| left.term)) + 1;
+    log.save_vote(proto::Vote { term, node_id: me.0, committed: true }).await?;
+    let members = proto::Membership {
+        configs: vec![proto::VoterSet { node_ids: vec![me.0] }],
+        nodes: vec![proto::Node { node_id: me.0, address: String::new() }],
+    };
+    let payloads = repeat_n(Payload::Blank, SKIPPED)
+        .chain([Payload::Membership(Arc::new(members))])
+        .chain(then.map(|proposal| Payload::Normal(Arc::new(proposal))));
+    let entry = |(index, payload)| LogEntry { id: LogId { term, index }, payload };
+    let entries = (last.index + 1..).zip(payloads).map(entry).collect();
+    // Whether they are written is asked below.
+    log.append(entries, Box::new(|_| ()))?;
+    log.settled().await
+}

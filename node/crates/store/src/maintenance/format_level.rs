@@ -1,0 +1,31 @@
+//! The level at which a new store starts.
+
+use convoy_base::id::GroupId;
+use convoy_state::api::{Meta as _, ReportError};
+use convoy_state::format::FORMAT;
+use convoy_state::meta::model::Change;
+
+use crate::queue::Queue;
+
+impl Queue {
+    /// Raises a store that this start has created to the newest level, since no older program has
+    /// to read it. Any other store keeps its level. Must be called on the multi-thread runtime.
+    ///
+    /// # Errors
+    ///
+    /// When the change cannot be committed.
+    pub async fn init_level(&self) -> Result<(), ReportError> {
+        if self.is_new() {
+            self.change(Change::raise_level(FORMAT)).await?;
+        }
+        Ok(())
+    }
+
+    /// A group's only voter is elected in a new term at every start, so it leads in the first term
+    /// only during the start that bootstrapped the group.
+    fn is_new(&self) -> bool {
+        self.groups.get(&GroupId::META).map(|meta| meta.figures()).is_some_and(|meta| {
+            meta.term == 1 && meta.leader == Some(self.node) && meta.voters.len() == 1
+        })
+    }
+}

@@ -1,0 +1,133 @@
+//! Opens the store, and the log and state of every group in it, before Raft runs on them.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+
+use convoy_base::id::{GroupId, NodeId};
+use convoy_proto::storage as proto;
+use convoy_state::damage::DamageLog;
+use convoy_state::machine::Machine;
+use convoy_state::meta::apply::{MetaMachine, MetaView};
+use convoy_state::partition::apply::partition::PartitionMachine;
+use convoy_state::partition::index::Index;
+use convoy_state::partition::recent_cache::Fresh;
+use prost::Message;
+
+use crate::db::applier::Applier;
+use crate::db::committer::CommitterThread;
+use crate::db::database::{Database, Family};
+use crate::db::integrity::finding::{Finding, REBUILD};
+use crate::db::log::GroupLog;
+use crate::db::reader::Reader;
+use crate::db::threads::Threads;
+use crate::db::{FatalHook, keys};
+use crate::queue::{QueueError, QueueOptions};
+
+/// The layout of the database that this version writes and reads. What is in the rows has formats
+/// of its own.
+pub(crate) const LAYOUT: u32 = 1;
+/// Threads that read.
+const READERS: usize = 4;
+
+/// The store as it is after opening, before Raft runs on it.
+pub(crate) struct Opened {
+    pub(crate) database: Arc<Database>,
+    pub(crate) threads: Arc<Threads>,
+    pub(crate) reader: Reader,
+    pub(crate) index: Arc<Index>,
+    pub(crate) fresh: Arc<Fresh>,
+    pub(crate) meta: MetaView,
+    pub(crate) groups: Vec<(GroupId, Arc<GroupLog>, Applier)>,
+    pub(crate) fatal: FatalHook,
+}
+
+pub(crate) fn open_store(options: QueueOptions, damage: &DamageLog) -> Result<Opened, QueueError> {
+    let dir = &options.dir;
+    let io = |what: &str| {
+        let context = format!("{what} {}", dir.display());
+        move |source| QueueError::Io { context, source }
+    };
+    std::fs::create_dir_all(dir).map_err(io("making"))?;
+    let rebuild = Finding::read(dir, REBUILD);
+    if let Some(Finding { kind, path, problem }) = &rebuild {
+        damage.found(*kind, path, problem);
+    }
+    let database =
+        Database::open_reporting(dir, &options.sizes, damage).map_err(QueueError::opening)?;
+    let database = Arc::new(database);
+    let partitions = identity(&database, dir, options.node, options.partitions)?;
+    let fatal = options.fatal;
+    let (committer_thread, committer) = CommitterThread::start(database.clone(), fatal.clone())
+        .map_err(io("starting the committer of"))?;
+    let (readers, reader) =
+        Reader::start(&database, READERS).map_err(io("starting the readers of"))?;
+    let (index, fresh) = (Arc::<Index>::default(), Arc::<Fresh>::default());
+    let (machine, meta) = MetaMachine::new();
+    let mut machines: Vec<(GroupId, Box<dyn Machine>)> =
+        vec![(GroupId::META, Box::new(machine)), (GroupId::ACCOUNTING, options.accounting)];
+    for number in 0..partitions {
+        let group = GroupId::partition(number);
+        machines
+            .push((group, Box::new(PartitionMachine::new(group, index.clone(), fresh.clone()))));
+    }
+    let tail = options.sizes.tail_bytes;
+    let open = |(group, machine): (GroupId, Box<dyn Machine>)| {
+        let (committer, reader) = (committer.clone(), reader.clone());
+        let log = Arc::new(GroupLog::open(group, &database, committer, reader, tail)?);
+        if rebuild.is_some() {
+            log.begin_rejoining();
+        }
+        let (thread, applier) =
+            Applier::start(group, database.clone(), machine, log.clone(), fatal.clone())?;
+        Ok::<_, QueueError>((thread, (group, log, applier)))
+    };
+    // All at once: a machine reads its whole state, which takes a while after a long day.
+    let opened: Vec<_> = thread::scope(|scope| {
+        let open = &open;
+        let threads: Vec<_> =
+            machines.into_iter().map(|machine| scope.spawn(move || open(machine))).collect();
+        threads.into_iter().map(|opening| opening.join()).collect()
+    });
+    let (mut appliers, mut groups) = (Vec::new(), Vec::new());
+    for opened in opened {
+        let (thread, group) = opened.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        appliers.push(thread);
+        groups.push(group);
+    }
+    let threads = Arc::new(Threads { committer: committer_thread, appliers, readers });
+    Ok(Opened { database, threads, reader, index, fresh, meta, groups, fatal })
+}
+
+/// Checks whose database it is; gives the number of partitions.
+fn identity(
+    database: &Database,
+    dir: &Path,
+    node: NodeId,
+    partitions: u32,
+) -> Result<u32, QueueError> {
+    let found: Option<proto::Identity> = database.message(Family::Meta, keys::IDENTITY)?;
+    let Some(found) = found else {
+        let partitions = partitions.max(1);
+        let new = proto::Identity { node_id: node.0, partitions, format: LAYOUT };
+        let mut batch = database.batch();
+        batch.put(Family::Meta, keys::IDENTITY, &new.encode_to_vec());
+        database.write(batch, true)?;
+        return Ok(partitions);
+    };
+    let dir = dir.to_owned();
+    if found.format != LAYOUT {
+        return Err(QueueError::WrongLayout { dir, found: found.format });
+    }
+    if found.node_id != node.0 {
+        return Err(QueueError::WrongNode { dir, owner: NodeId(found.node_id), node });
+    }
+    if found.partitions != partitions {
+        tracing::warn!(
+            "The queue was made with {} partitions and keeps them; the configuration says {}.",
+            found.partitions,
+            partitions
+        );
+    }
+    Ok(found.partitions)
+}

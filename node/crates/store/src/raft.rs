@@ -1,0 +1,68 @@
+//! Raft over the store: the only module that knows openraft.
+//!
+//! A [`Group`] is a Raft group as the rest of the queue sees it: it proposes, knows whether this
+//! node leads and may send, and tells when leadership comes and goes. What goes to disk and over
+//! the wire are our own messages: types of a pre-release library are not a format.
+
+mod clock_skew;
+mod commit_notify;
+mod convert;
+pub mod group;
+pub(crate) mod heartbeat;
+mod lag;
+mod leadership;
+mod log;
+pub(crate) mod membership;
+pub mod network;
+pub(crate) mod progress;
+mod recovery;
+mod rejoin;
+mod release;
+mod service;
+mod snapshot_recv;
+mod snapshot_send;
+mod state_machine;
+mod stream_guard;
+pub(crate) mod ticks;
+mod wire;
+
+use std::fmt;
+use std::sync::Arc;
+
+use convoy_state::command::Proposal;
+use convoy_state::machine::Answer;
+
+pub(crate) use self::network::is_unheard;
+pub(crate) use self::service::RaftService;
+
+openraft::declare_raft_types!(
+    /// Types of all groups.
+    pub(crate) TypeConfig:
+        D = AppData,
+        R = Answers,
+        NodeId = u64,
+        Node = openraft::impls::BasicNode,
+        Term = u64,
+        LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
+);
+
+/// A proposal as Raft carries it.
+#[derive(Clone, Debug)]
+pub(crate) struct AppData {
+    proposal: Arc<Proposal>,
+    /// False if a body is damaged on this node: the entry must not be replicated then.
+    is_complete: bool,
+}
+
+impl fmt::Display for AppData {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.proposal.fmt(f)
+    }
+}
+
+/// What the machine answered.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Answers(pub(crate) Vec<Answer>);
+
+#[cfg(test)]
+mod tests;

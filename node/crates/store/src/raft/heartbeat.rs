@@ -1,0 +1,125 @@
+//! Heartbeats of all groups to one node, in one message.
+//!
+//! Groups are told to beat at the same moment ([`super::pace`]); what they have to say to a node is
+//! gathered for a moment and goes as one call. Each is answered when its own group answers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::NodeId;
+use convoy_proto::peer;
+use convoy_proto::peer::peer_client::PeerClient;
+use convoy_state::api::Peers;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tonic::{Code, Status};
+
+use super::clock_skew::Clocks;
+
+/// How long the first one waits for the others.
+const GATHER: Duration = Duration::from_millis(3);
+/// Answers that take longer are not waited for; Raft has given up long before.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Heartbeats on their way. One per group and node at a time.
+pub(crate) struct Beats {
+    /// Each side tells its time.
+    pub(super) clocks: Clocks,
+    peers: Arc<dyn Peers>,
+    waiting: Mutex<BTreeMap<NodeId, Vec<Beat>>>,
+}
+
+struct Beat {
+    request: peer::AppendRequest,
+    answer: oneshot::Sender<Result<peer::AppendReply, Status>>,
+}
+
+impl Beats {
+    /// Nothing is on its way.
+    pub(crate) fn new(peers: Arc<dyn Peers>) -> Arc<Self> {
+        Arc::new(Self { clocks: Clocks::default(), peers, waiting: Mutex::default() })
+    }
+
+    /// Sends a heartbeat together with those of other groups.
+    pub(super) async fn send(
+        self: &Arc<Self>,
+        node: NodeId,
+        request: peer::AppendRequest,
+    ) -> Result<peer::AppendReply, Status> {
+        let (answer, answered) = oneshot::channel();
+        let is_first = {
+            let mut waiting = self.waiting.lock();
+            let beats = waiting.entry(node).or_default();
+            beats.push(Beat { request, answer });
+            beats.len() == 1
+        };
+        if is_first {
+            let beats = Arc::clone(self);
+            tokio::spawn(async move {
+                tokio::time::sleep(GATHER).await;
+                let gathered = beats.waiting.lock().remove(&node).unwrap_or_default();
+                let _late = tokio::time::timeout(PATIENCE, beats.call(node, gathered)).await;
+            });
+        }
+        answered.await.unwrap_or_else(|_| Err(Status::unavailable("no answer")))
+    }
+
+    /// One call. A heartbeat that is not answered is dropped, which its sender hears.
+    async fn call(&self, node: NodeId, beats: Vec<Beat>) {
+        let (requests, mut answers): (Vec<_>, Vec<_>) =
+            beats.into_iter().map(|beat| (beat.request, Some(beat.answer))).unzip();
+        let channel = match self.peers.channel(node) {
+            Ok(channel) => channel,
+            Err(reason) => return tell_all(&mut answers, &Status::unavailable(reason)),
+        };
+        let mut client = PeerClient::new(channel);
+        let request = peer::BeatRequest { beats: requests.clone(), time_ms: Timestamp::now().0 };
+        let mut replies = match client.beat(request).await {
+            Ok(replies) => replies.into_inner(),
+            // A node of a version that does not know the call.
+            Err(status) if status.code() == Code::Unimplemented => {
+                return one_by_one(&client, requests, answers).await;
+            }
+            Err(status) => return tell_all(&mut answers, &status),
+        };
+        loop {
+            match replies.message().await {
+                Ok(Some(peer::BeatReply { index, reply: Some(reply), time_ms })) => {
+                    self.clocks.hear(node, Timestamp(time_ms));
+                    let answer = answers.get_mut(index as usize).and_then(Option::take);
+                    // Who does not wait any more has given up.
+                    let _ = answer.map(|answer| answer.send(Ok(reply)));
+                }
+                Ok(Some(_)) => {}
+                Ok(None) => return,
+                Err(status) => return tell_all(&mut answers, &status),
+            }
+        }
+    }
+}
+
+type Answers = Vec<Option<oneshot::Sender<Result<peer::AppendReply, Status>>>>;
+
+fn tell_all(answers: &mut Answers, status: &Status) {
+    for answer in answers.iter_mut().filter_map(Option::take) {
+        let _ = answer.send(Err(status.clone()));
+    }
+}
+
+async fn one_by_one(
+    client: &PeerClient<tonic::transport::Channel>,
+    requests: Vec<peer::AppendRequest>,
+    answers: Answers,
+) {
+    let calls = requests.into_iter().zip(answers).map(|(request, answer)| {
+        let mut client = client.clone();
+        async move {
+            let reply = client.append_one(request).await.map(tonic::Response::into_inner);
+            let _ = answer.map(|answer| answer.send(reply));
+        }
+    });
+    join_all(calls).await;
+}

@@ -1,0 +1,271 @@
+//! Who belongs to a group, and how it changes.
+//!
+//! Only the leader changes members, one step at a time: a new replica follows first, and votes
+//! when it has the log. Each step looks at the members as they are, so that a change that was
+//! interrupted is taken up by whoever leads next.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::monotonic;
+use convoy_base::id::NodeId;
+use convoy_state::meta::model::Placement;
+use convoy_state::model::{GroupFigures, Moved};
+use openraft::alias::StoredMembershipOf;
+use openraft::async_runtime::WatchReceiver;
+use openraft::impls::BasicNode;
+use openraft::raft::Precondition;
+use openraft::type_config::TypeConfigExt;
+use openraft::{ChangeMembers, Instant as _, RaftMetrics};
+
+use super::TypeConfig;
+use super::group::Group;
+
+/// A replica that lacks more entries does not vote yet, and is not made the leader.
+const LAG: u64 = 200;
+/// A replica that has not been heard of for longer does not vote yet, and is not made the leader.
+const SILENCE: Duration = Duration::from_secs(1);
+/// For one that has not been heard of for longer the log is not kept: it is away, and catches up with
+/// nothing. While one catches up on a busy disk, its answers are as old as what it has to write before
+/// them.
+const AWAY: Duration = Duration::from_secs(60);
+
+type Membership = Arc<StoredMembershipOf<TypeConfig>>;
+
+fn voters(membership: &Membership) -> BTreeSet<u64> {
+    membership.voter_ids().collect()
+}
+
+fn all(membership: &Membership) -> BTreeSet<u64> {
+    membership.nodes().map(|(id, _)| *id).collect()
+}
+
+fn numbers(nodes: &[NodeId]) -> BTreeSet<u64> {
+    nodes.iter().map(|node| node.0).collect()
+}
+
+fn names(nodes: &BTreeSet<u64>) -> String {
+    nodes.iter().map(|node| NodeId(*node).to_string()).collect::<Vec<_>>().join(" ")
+}
+
+/// Does a node answer, and have the log?
+fn keeps_up(figures: &GroupFigures, node: NodeId) -> bool {
+    let matched = figures.matched.get(&node).copied().unwrap_or(0);
+    let heard = figures.heard.get(&node).is_some_and(|since| *since < SILENCE);
+    heard && matched + LAG >= figures.last && figures.is_in_sync(node)
+}
+
+/// Members that could take over from `me` at once: voters that answer and have the log.
+pub(crate) fn successors(me: NodeId, figures: &GroupFigures) -> Vec<NodeId> {
+    let fit = |node: &&NodeId| **node != me && keeps_up(figures, **node);
+    figures.voters.iter().filter(fit).copied().collect()
+}
+
+/// The replicas that must catch up before `wanted` may become the voters. Every new voter must
+/// have the log, and so must a majority of `wanted`: the change could never commit without one, and
+/// would block a group that works.
+fn awaited(me: NodeId, figures: &GroupFigures, wanted: &BTreeSet<u64>) -> BTreeSet<u64> {
+    let behind = |id: &u64| *id != me.0 && !keeps_up(figures, NodeId(*id));
+    let mut late: BTreeSet<u64> = wanted.iter().copied().filter(behind).collect();
+    let has_majority = 2 * late.len() < wanted.len();
+    // A change that has begun must be finished in any case.
+    if has_majority || !figures.joint.is_empty() {
+        late.retain(|id| !figures.voters.contains(&NodeId(*id)));
+    }
+    late
+}
+
+/// As the leader sees it: the first entry that a replica lacks of those that answer.
+pub(super) fn first_lacking(metrics: &RaftMetrics<TypeConfig>) -> Option<u64> {
+    let (matched, heard) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
+    let now = TypeConfig::now();
+    let answers = |node: &u64| {
+        let at = heard.get(node).and_then(Option::as_ref);
+        at.is_some_and(|at| now.saturating_duration_since(**at) < AWAY)
+    };
+    let matched = matched.iter().filter(|(node, _)| answers(node));
+    matched.map(|(_, last)| last.map_or(0, |last| last.index() + 1)).min()
+}
+
+impl Group {
+    fn snapshot_of_metrics(&self) -> RaftMetrics<TypeConfig> {
+        self.raft().metrics().borrow_watched().clone()
+    }
+
+    /// Who leads it, as far as this node knows.
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        let metrics = self.raft().metrics();
+        let metrics = metrics.borrow_watched();
+        let me = self.parts.node.0;
+        // A node that led the group when it left remembers that for good.
+        let has_left = || !metrics.membership_config.voter_ids().any(|voter| voter == me);
+        let leader = metrics.current_leader.filter(|leader| *leader != me || !has_left());
+        leader.map(NodeId)
+    }
+
+    /// Who leads it in which term, if there is a replica here that may know, and a majority answers.
+    pub(crate) fn leader_of_replica(&self) -> Option<(NodeId, u64)> {
+        let (figures, me) = (self.figures(), self.parts.node);
+        let has_replica = figures.voters.contains(&me) || figures.learners.contains(&me);
+        let leader = figures.leader.filter(|_| has_replica && figures.is_led(me));
+        leader.map(|leader| (leader, figures.term))
+    }
+
+    /// Does this node lead it while no majority answers? What it takes may never be committed.
+    pub(crate) fn leads_in_vain(&self) -> bool {
+        let (figures, me) = (self.figures(), self.parts.node);
+        figures.leader == Some(me) && !figures.is_led(me)
+    }
+
+    /// Does another node lead it?
+    pub(crate) fn is_led_elsewhere(&self) -> bool {
+        self.leader().is_some_and(|node| node != self.parts.node)
+    }
+
+    /// How it stands here at this instant. `queue::progress` fills in `in_sync` and `stalled`.
+    pub(crate) fn figures(&self) -> GroupFigures {
+        let metrics = self.snapshot_of_metrics();
+        let membership = &metrics.membership_config;
+        let index = |id: &Option<super::convert::RaftLogId>| id.as_ref().map_or(0, |id| id.index());
+        let matched = metrics.replication.iter().flatten();
+        let now = TypeConfig::now();
+        let heard = metrics.heartbeat.iter().flatten().filter_map(|(node, at)| {
+            let since = now.saturating_duration_since(**at.as_ref()?);
+            Some((NodeId(*node), since))
+        });
+        let others_leader = metrics.current_leader.filter(|leader| *leader != metrics.id);
+        let leader_heard = others_leader.zip(self.heard()).map(|(leader, at)| {
+            let since = monotonic().saturating_duration_since(at);
+            (NodeId(leader), since)
+        });
+        let sets = membership.get_joint_config();
+        let joint = sets.iter().filter(|_| sets.len() > 1);
+        GroupFigures {
+            group: self.id(),
+            leader: metrics.current_leader.map(NodeId),
+            term: metrics.current_term,
+            voters: membership.voter_ids().map(NodeId).collect(),
+            learners: membership.membership().learner_ids().map(NodeId).collect(),
+            first: index(&metrics.purged) + 1,
+            last: metrics.last_log_index.unwrap_or(0),
+            committed: index(&metrics.local_committed),
+            applied: index(&metrics.last_applied),
+            matched: matched.map(|(node, id)| (NodeId(*node), index(id))).collect(),
+            heard: heard.chain(leader_heard).collect::<BTreeMap<_, _>>(),
+            joint: joint.map(|set| set.iter().copied().map(NodeId).collect()).collect(),
+            in_sync: None,
+            stalled: false,
+        }
+    }
+
+    /// Hands leadership to another voter. It is taken when [`Group::leader`] says so.
+    pub(crate) async fn transfer(&self, to: NodeId) -> Result<(), String> {
+        let transferred = self.raft().trigger().transfer_leader(to.0).await;
+        transferred.map_err(|e| format!("group {}: {e}", self.id()))
+    }
+
+    /// Makes one step from the members as they are to those that `placement` names. To be called
+    /// by the leader, again and again until it says [`Moved::There`]. A leader that `placement` does
+    /// not name as a voter gets as far as others can lead.
+    pub(crate) async fn move_to(
+        &self,
+        placement: &Placement,
+        figures: &GroupFigures,
+    ) -> Result<Moved, String> {
+        let metrics = self.snapshot_of_metrics();
+        let now = metrics.membership_config.clone();
+        let committed = metrics.committed_membership_config.log_id() == now.log_id();
+        if !committed {
+            return Ok(Moved::Waiting("a change of members is under way".to_owned()));
+        }
+        let (mut wanted, learners) = (numbers(&placement.voters), numbers(&placement.learners));
+        let every: BTreeSet<u64> = wanted.union(&learners).copied().collect();
+        // A leader that does not vote would go on leading, and say so to nobody. It votes until
+        // another one leads, to whom the caller hands over when sessions have ended.
+        let leaves = !wanted.contains(&self.parts.node.0);
+        let heir =
+            successors(self.parts.node, figures).into_iter().find(|node| wanted.contains(&node.0));
+        if let Some(heir) = heir.filter(|_| leaves) {
+            return Ok(Moved::Waiting(format!("{heir} has to lead first")));
+        }
+        wanted.insert(self.parts.node.0);
+        let missing: BTreeSet<u64> = every.difference(&all(&now)).copied().collect();
+        if !missing.is_empty() {
+            let nodes = missing.iter().map(|id| (*id, BasicNode::default())).collect();
+            self.change(&now, ChangeMembers::AddNodes(nodes), true).await?;
+            return Ok(Moved::Step(format!("new replicas on {}", names(&missing))));
+        }
+        if now.get_joint_config().len() > 1 || voters(&now) != wanted {
+            let late = awaited(self.parts.node, figures, &wanted);
+            if !late.is_empty() {
+                let text = format!("waiting for the replicas on {} to catch up", names(&late));
+                return Ok(Moved::Waiting(text));
+            }
+            let text = format!("{} vote now", names(&wanted));
+            self.change(&now, ChangeMembers::ReplaceAllVoters(wanted), false).await?;
+            return Ok(Moved::Step(text));
+        }
+        if leaves {
+            return Ok(Moved::Waiting("no node that stays can lead yet".to_owned()));
+        }
+        let extra: BTreeSet<u64> = all(&now).difference(&every).copied().collect();
+        if !extra.is_empty() {
+            let text = format!("no replicas on {} any more", names(&extra));
+            self.change(&now, ChangeMembers::RemoveNodes(extra), false).await?;
+            return Ok(Moved::Step(text));
+        }
+        Ok(Moved::There)
+    }
+
+    /// Changes the members, unless somebody has changed them meanwhile.
+    async fn change(
+        &self,
+        now: &Membership,
+        change: ChangeMembers<u64, BasicNode>,
+        retain: bool,
+    ) -> Result<(), String> {
+        let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *now.log_id() };
+        let changed = self.raft().change_membership_if(change, retain, [unchanged]).await;
+        changed.map(drop).map_err(|e| format!("group {}: {e}", self.id()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::convert::RaftLogId;
+
+    #[test]
+    fn voters_change_only_to_a_set_that_can_commit() {
+        // Voters, nodes that are down, wanted voters, and the nodes that the change waits for.
+        for (voters, down, wanted, expected) in [
+            (3, &[][..], &[1, 2, 3, 4, 5][..], &[][..]),
+            (3, &[5], &[1, 2, 3, 4, 5], &[5]),
+            (3, &[2], &[1, 2, 3, 4, 5], &[]),
+            (5, &[2], &[1, 2, 3], &[]),
+            (5, &[2, 3], &[1, 2, 3], &[2, 3]),
+            (5, &[2, 3], &[1, 4, 5], &[]),
+            (3, &[2], &[1, 2], &[2]),
+        ] {
+            let up = (1..=5).filter(|id| !down.contains(id));
+            let figures = GroupFigures {
+                voters: (1..=voters).map(NodeId).collect(),
+                heard: up.map(|id| (NodeId(id), Duration::ZERO)).collect(),
+                ..GroupFigures::default()
+            };
+            let late = awaited(NodeId(1), &figures, &wanted.iter().copied().collect());
+            assert_eq!(Vec::from_iter(late), expected, "{voters} to {wanted:?} without {down:?}");
+        }
+    }
+
+    #[test]
+    fn the_log_is_kept_for_one_that_takes_long_to_write_it() {
+        let mut metrics = RaftMetrics::<TypeConfig>::new_initial(1);
+        let upto = |index| Some(RaftLogId::new_term_index(1, index));
+        metrics.replication = Some([(2, upto(7)), (3, upto(5))].into());
+        let heard = |ago_s| Some((TypeConfig::now() - Duration::from_secs(ago_s)).into());
+        metrics.heartbeat = Some([(2, heard(20)), (3, heard(120))].into());
+        assert_eq!(first_lacking(&metrics), Some(8), "the other one is away");
+    }
+}

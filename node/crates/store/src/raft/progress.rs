@@ -1,0 +1,151 @@
+//! Tracks each group's progress over time: which replicas are in sync, and whether the log commits.
+//!
+//! A count of missing entries cannot tell a busy replica from a stuck one. A replica is therefore
+//! in sync when it answers and has every entry that its leader had [`MAX_LAG`] ago, which is how
+//! Kafka defines its in-sync replicas.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Weak;
+use std::time::Duration;
+
+use convoy_base::clock::{Instant, monotonic};
+use convoy_base::id::{GroupId, NodeId};
+use convoy_state::model::{GroupFigures, InSync};
+use parking_lot::Mutex;
+
+use super::group::Group;
+use crate::queue::Queue;
+
+/// How long a replica may take to store an entry and still be in sync.
+const MAX_LAG: Duration = Duration::from_secs(3);
+/// A replica that lacks more entries is not in sync, however fast it catches up.
+const MAX_LAG_ENTRIES: u64 = 1_000;
+/// How long a group may fail to commit before it is reported. Elections take less than half of it.
+const STALL_AFTER: Duration = Duration::from_secs(4);
+/// A leader or majority that has been silent for this long starts the stall timer.
+const MAX_SILENCE: Duration = Duration::from_secs(1);
+/// The interval between samples.
+const SAMPLE_EVERY: Duration = Duration::from_millis(250);
+
+/// The recent history of all groups on this node.
+#[derive(Debug, Default)]
+pub(crate) struct Progress(Mutex<BTreeMap<GroupId, History>>);
+
+/// The recent history of one group.
+#[derive(Debug, Default)]
+struct History {
+    /// The term that `log_ends` belongs to.
+    term: u64,
+    /// Where the leader's log ended and when, oldest first.
+    log_ends: VecDeque<(Instant, u64)>,
+    /// The commit index at which the group is blocked, and since when.
+    blocked: Option<(u64, Instant)>,
+}
+
+impl History {
+    /// Records `figures`, and fills in the fields that depend on earlier samples.
+    fn annotate(&mut self, me: NodeId, figures: &mut GroupFigures, now: Instant) {
+        figures.stalled = self.is_stalled(me, figures, now);
+        if figures.leader == Some(me) {
+            let index = self.required_index(figures, now);
+            figures.in_sync = Some(InSync { index, nodes: in_sync(me, figures, index) });
+        }
+    }
+
+    /// Where the log ended [`MAX_LAG`] ago, or when this term was first sampled if that is later.
+    fn required_index(&mut self, figures: &GroupFigures, now: Instant) -> u64 {
+        if self.term != figures.term {
+            self.term = figures.term;
+            self.log_ends.clear();
+        }
+        let age = |at: &Instant| now.saturating_duration_since(*at);
+        if self.log_ends.back().is_none_or(|(at, _)| age(at) >= SAMPLE_EVERY / 2) {
+            self.log_ends.push_back((now, figures.last));
+        }
+        while self.log_ends.get(1).is_some_and(|(at, _)| age(at) >= MAX_LAG) {
+            self.log_ends.pop_front();
+        }
+        let then = self.log_ends.front().map_or(figures.last, |(_, last)| *last);
+        then.max(figures.last.saturating_sub(MAX_LAG_ENTRIES))
+    }
+
+    fn is_stalled(&mut self, me: NodeId, figures: &GroupFigures, now: Instant) -> bool {
+        if !is_blocked(me, figures) {
+            self.blocked = None;
+            return false;
+        }
+        let unchanged = self.blocked.filter(|(committed, _)| *committed == figures.committed);
+        let (_, since) = *self.blocked.insert(unchanged.unwrap_or((figures.committed, now)));
+        now.saturating_duration_since(since) >= STALL_AFTER
+    }
+}
+
+/// The replicas that have the log up to `index`. A leader's record of a silent node proves nothing:
+/// the node may have lost its store since it last answered.
+fn in_sync(me: NodeId, figures: &GroupFigures, index: u64) -> BTreeSet<NodeId> {
+    let answers = |node: NodeId| node == me || figures.hears(node, GroupFigures::SILENCE);
+    let matched = figures.matched.iter();
+    let current = matched.filter(|(node, matched)| **matched >= index && answers(**node));
+    current.map(|(node, _)| *node).collect()
+}
+
+/// Whether entries wait for a commit, or a new entry could not be committed.
+fn is_blocked(me: NodeId, figures: &GroupFigures) -> bool {
+    if !figures.voters.contains(&me) {
+        return false;
+    }
+    match figures.leader {
+        None => true,
+        Some(leader) if leader != me => !figures.hears(leader, MAX_SILENCE),
+        Some(_) => figures.last > figures.committed || !figures.is_at_work(me, MAX_SILENCE),
+    }
+}
+
+impl Queue {
+    /// The figures of a group, including those that depend on its history.
+    pub(crate) fn tracked_figures(&self, group: &Group) -> GroupFigures {
+        // Read under the lock, so that samples are recorded in order.
+        let mut histories = self.progress.0.lock();
+        let mut figures = group.figures();
+        histories.entry(figures.group).or_default().annotate(self.node, &mut figures, monotonic());
+        drop(histories);
+        // A removed replica may never hear of its removal, and misses a leader from then on.
+        let cluster = self.meta.cluster.borrow();
+        let placement = cluster.placement.get(&figures.group);
+        let has_moved = placement.is_some_and(|to| to.reached && !to.names(self.node));
+        figures.stalled &= !has_moved;
+        figures
+    }
+}
+
+/// Samples all groups until the queue is dropped, and logs when groups stall and recover.
+pub(crate) async fn sample(queue: Weak<Queue>) {
+    let mut before = BTreeSet::new();
+    loop {
+        tokio::time::sleep(SAMPLE_EVERY).await;
+        let Some(queue) = queue.upgrade() else { return };
+        let figures = queue.groups.values().map(|group| queue.tracked_figures(group));
+        let stalled = figures.filter(|one| one.stalled).map(|one| one.group).collect();
+        log_changes(&before, &stalled);
+        before = stalled;
+    }
+}
+
+fn log_changes(before: &BTreeSet<GroupId>, stalled: &BTreeSet<GroupId>) {
+    let only_in = |these: &BTreeSet<GroupId>, others| {
+        let names: Vec<String> = these.difference(others).map(GroupId::to_string).collect();
+        (!names.is_empty()).then(|| names.join(" "))
+    };
+    if let Some(groups) = only_in(stalled, before) {
+        tracing::warn!(
+            "the log of {groups} does not commit: no progress for {} s (mtactl cluster status)",
+            STALL_AFTER.as_secs()
+        );
+    }
+    if let Some(groups) = only_in(before, stalled) {
+        tracing::info!("the log of {groups} is no longer stalled");
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,226 @@
+//! What other nodes ask of this node's Raft groups.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, NodeId};
+use convoy_proto::peer;
+use futures_util::stream::{self, FuturesUnordered};
+use futures_util::{Stream, StreamExt as _};
+use openraft::raft::{StreamAppendError, StreamAppendResult};
+use openraft::storage::Snapshot;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::convert::{self, RaftSnapshotMeta, raft_applied};
+use super::group::Group;
+use super::state_machine::SnapshotData;
+use super::{TypeConfig, snapshot_recv, wire};
+use crate::db::entry::LogId;
+
+/// All groups of this node.
+#[derive(Clone)]
+pub(crate) struct RaftService {
+    groups: Arc<BTreeMap<GroupId, Arc<Group>>>,
+}
+
+type AppendReplies = Pin<Box<dyn Stream<Item = Result<peer::AppendReply, Status>> + Send>>;
+
+type BeatReplies = Pin<Box<dyn Stream<Item = Result<peer::BeatReply, Status>> + Send>>;
+
+/// Whoever is answered like this leads, as far as is known here.
+fn hear(group: &Group, result: &StreamAppendResult<TypeConfig>) {
+    match result {
+        Ok(_) | Err(StreamAppendError::Conflict(_)) => group.hear(),
+        Err(StreamAppendError::HigherVote(_)) => {}
+    }
+}
+
+fn unreadable(error: std::io::Error) -> Status {
+    Status::invalid_argument(error.to_string())
+}
+
+fn stopped(error: impl std::fmt::Display) -> Status {
+    Status::unavailable(error.to_string())
+}
+
+impl RaftService {
+    /// Serves these groups.
+    pub(crate) const fn new(groups: Arc<BTreeMap<GroupId, Arc<Group>>>) -> Self {
+        Self { groups }
+    }
+
+    fn group(&self, number: u32) -> Result<&Arc<Group>, Status> {
+        let group = GroupId(number);
+        match self.groups.get(&group) {
+            None => Err(Status::not_found(format!("no group {group} here"))),
+            Some(here) if here.parts.log.is_rejoining() => {
+                Err(Status::unavailable(format!("its replica of {group} is being rebuilt")))
+            }
+            Some(here) => Ok(here),
+        }
+    }
+
+    /// A part of a body, for a node whose own copy is damaged.
+    pub(crate) async fn fetch_body(
+        &self,
+        request: peer::FetchBodyRequest,
+    ) -> Result<peer::FetchBodyReply, Status> {
+        crate::repair::bodies::serve(self.group(request.group)?, request).await
+    }
+
+    /// The vote and the end of the log here, for a node that has lost its own.
+    pub(crate) fn position(
+        &self,
+        request: peer::PositionRequest,
+    ) -> Result<peer::PositionReply, Status> {
+        Ok(self.group(request.group)?.position())
+    }
+
+    pub(crate) async fn append(
+        &self,
+        request: Request<Streaming<peer::AppendRequest>>,
+    ) -> Result<Response<AppendReplies>, Status> {
+        let mut requests = request.into_inner();
+        let first = requests.message().await?;
+        let first = first.ok_or_else(|| Status::invalid_argument("nothing to append"))?;
+        let of = Arc::clone(self.group(first.group)?);
+        if !first.entries.is_empty() && of.parts.applier.is_staging() {
+            return Err(Status::unavailable("a snapshot is being received"));
+        }
+        let raft = of.raft();
+        let group = first.group;
+        let rest = stream::once(std::future::ready(Ok(first))).chain(requests);
+        // A broken stream ends the input; what was read before is answered.
+        let applier = of.parts.applier.clone();
+        let readable = rest.scan((), move |(), request| {
+            let read = match request {
+                // Their bodies could overwrite those of the snapshot.
+                Ok(request) if !request.entries.is_empty() && applier.is_staging() => None,
+                Ok(request) if request.group == group => wire::read_append_request(request).ok(),
+                Ok(_) | Err(_) => None,
+            };
+            std::future::ready(read)
+        });
+        let replies = raft.stream_append(readable).map(move |result| {
+            let result = result.map_err(stopped)?;
+            hear(&of, &result);
+            Ok(wire::append_reply(&result))
+        });
+        Ok(Response::new(Box::pin(replies)))
+    }
+
+    pub(crate) async fn append_one(
+        &self,
+        request: peer::AppendRequest,
+    ) -> Result<peer::AppendReply, Status> {
+        let group = self.group(request.group)?;
+        let everywhere = request.everywhere;
+        let acknowledged = request.previous.map(LogId::from).filter(|_| request.entries.is_empty());
+        let request = wire::read_append_request(request).map_err(unreadable)?;
+        let one = stream::once(std::future::ready(request));
+        let mut replies = Box::pin(group.raft().stream_append(one));
+        let result = replies.next().await.ok_or_else(|| stopped("the group has stopped"))?;
+        let result = result.map_err(stopped)?;
+        hear(group, &result);
+        // A heartbeat names the last entry that this node has acknowledged to its leader.
+        if let (Err(StreamAppendError::Conflict(_)), Some(acknowledged)) = (&result, acknowledged) {
+            group.note_lost_entries(acknowledged).await.map_err(stopped)?;
+        }
+        if result.is_ok() {
+            group.parts.log.set_everywhere(everywhere);
+        }
+        Ok(wire::append_reply(&result))
+    }
+
+    /// Heartbeats of several groups, each answered when its group answers.
+    pub(crate) fn beat(&self, request: peer::BeatRequest) -> Result<BeatReplies, Status> {
+        // A group beats again where it was not answered in time.
+        if request.beats.len() > 2 * self.groups.len() {
+            return Err(Status::invalid_argument("more heartbeats than groups"));
+        }
+        let vote = request.beats.first().and_then(|beat| beat.vote.as_ref());
+        if let Some((vote, group)) = vote.zip(self.groups.values().next()) {
+            // It leads, so that its vote is for itself.
+            group.clocks().hear(NodeId(vote.node_id), Timestamp(request.time_ms));
+        }
+        let answers = (0..).zip(request.beats).map(|(index, beat)| {
+            let service = self.clone();
+            async move {
+                let reply = service.append_one(beat).await.ok()?;
+                let time_ms = Timestamp::now().0;
+                Some(Ok(peer::BeatReply { index, reply: Some(reply), time_ms }))
+            }
+        });
+        let answers: FuturesUnordered<_> = answers.collect();
+        Ok(Box::pin(answers.filter_map(std::future::ready)))
+    }
+
+    /// Can the group that this node leads do without the caller's replica?
+    pub(crate) async fn release(
+        &self,
+        request: peer::ReleaseRequest,
+    ) -> Result<peer::ReleaseReply, Status> {
+        let group = self.group(request.group)?;
+        let released = group.releases(NodeId(request.node_id)).await;
+        Ok(peer::ReleaseReply { released })
+    }
+
+    pub(crate) async fn vote(&self, request: peer::VoteRequest) -> Result<peer::VoteReply, Status> {
+        let group = self.group(request.group)?;
+        if request.last.map(LogId::from) < group.parts.log.left() {
+            return Err(Status::failed_precondition("an entry is missing that was stored here"));
+        }
+        if !request.leadership_transfer && group.may_owe_lease() {
+            return Err(Status::unavailable("the lease of the last leader may not have ended"));
+        }
+        let raft = group.raft();
+        let read = wire::read_vote_request(&request).map_err(unreadable)?;
+        let reply =
+            if request.pre_vote { raft.pre_vote(read).await } else { raft.vote(read).await };
+        reply.map(|reply| wire::vote_reply(&reply)).map_err(stopped)
+    }
+
+    pub(crate) async fn snapshot(
+        &self,
+        request: Request<Streaming<peer::SnapshotFrame>>,
+    ) -> Result<peer::SnapshotReply, Status> {
+        let mut frames = request.into_inner();
+        let head = snapshot_recv::head(&mut frames).await?;
+        let group = self.group(head.group)?;
+        let applied = head.applied.ok_or_else(|| Status::invalid_argument("no position"))?;
+        let (last_log_id, last_membership) = raft_applied(Some(&applied)).map_err(unreadable)?;
+        let vote = head.vote.as_ref().map(convert::raft_vote);
+        let vote = vote.ok_or_else(|| Status::invalid_argument("no vote"))?;
+        tracing::info!("{}: a snapshot arrives", group.id());
+        let staged = group.stage(applied.format, frames).await?;
+        tracing::info!("{}: a snapshot is received; installing it", group.id());
+        let meta = RaftSnapshotMeta { last_log_id, last_membership };
+        let snapshot = Snapshot { meta, snapshot: SnapshotData::Staged(staged) };
+        let reply = group.raft().install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
+        tracing::info!("{}: a snapshot is installed", group.id());
+        Ok(peer::SnapshotReply { vote: Some(convert::vote(&reply.vote)) })
+    }
+
+    pub(crate) async fn transfer_leader(
+        &self,
+        request: peer::TransferLeaderRequest,
+    ) -> Result<peer::TransferLeaderReply, Status> {
+        use openraft::raft::TransferLeaderError;
+        use peer::transfer_leader_reply::Refused;
+        let raft = self.group(request.group)?.raft();
+        let read = wire::read_transfer_request(&request).map_err(unreadable)?;
+        let refused = match raft.handle_transfer_leader(read).await.map_err(stopped)? {
+            Ok(()) => None,
+            Err(TransferLeaderError::VoteChanged { actual, .. }) => {
+                Some(Refused::Vote(convert::vote(&actual)))
+            }
+            Err(TransferLeaderError::LogNotFlushed { actual, .. }) => {
+                let last = actual.as_ref().map(|id| convert::log_id(id).into());
+                Some(Refused::Last(last.unwrap_or_default()))
+            }
+        };
+        Ok(peer::TransferLeaderReply { refused })
+    }
+}

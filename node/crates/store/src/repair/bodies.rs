@@ -1,0 +1,286 @@
+//! Replaces a damaged body with the copy of another replica.
+//!
+//! A body is lost only when every other replica of its group has answered that it has no intact
+//! copy. Until then its message waits.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use convoy_base::id::{GroupId, Locator, NodeId};
+use convoy_proto::peer::fetch_body_reply::Copy as PeerCopy;
+use convoy_proto::peer::peer_client::PeerClient;
+use convoy_proto::peer::{FetchBodyReply, FetchBodyRequest};
+use convoy_proto::storage as proto;
+use convoy_state::api::MESSAGE_BYTES;
+use convoy_state::machine::{BodyPart, MachineError};
+use convoy_state::model::BodyFault;
+use convoy_state::partition::apply::partition::live_bodies;
+use futures_util::{StreamExt as _, stream};
+use parking_lot::Mutex;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tonic::Status;
+
+use crate::db::database::{Database, Family};
+use crate::db::entry::body_part;
+use crate::db::log::expected_part;
+use crate::db::overlay::Overlay;
+use crate::db::suspects::{Place, Suspect, Suspects};
+use crate::db::{StoreError, keys};
+use crate::queue::Queue;
+use crate::raft::group::Group;
+
+/// The pause before bodies are tried again whose replicas did not answer.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// How long a peer may take to send a body, and how long delivery waits for a repair.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// Bodies that are fetched at the same time.
+const CONCURRENT: usize = 8;
+/// The most messages whose fault is remembered until delivery asks for it.
+const MAX_FAULTS: usize = 65_536;
+
+/// Why the last read of a message's body failed.
+#[derive(Default)]
+pub(crate) struct Faults(Mutex<HashMap<Locator, BodyFault>>);
+
+impl Faults {
+    pub(crate) fn of(&self, at: Locator) -> Option<BodyFault> {
+        self.0.lock().get(&at).copied()
+    }
+
+    fn set(&self, at: Locator, fault: Option<BodyFault>) {
+        let mut faults = self.0.lock();
+        if faults.len() >= MAX_FAULTS {
+            faults.clear();
+        }
+        match fault {
+            Some(fault) => faults.insert(at, fault),
+            None => faults.remove(&at),
+        };
+    }
+}
+
+/// A body that is damaged on this node and still needed.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Needed {
+    /// Its size and checksum, while its entry is in the log.
+    expected: Option<proto::BodyPart>,
+}
+
+/// What the other replicas have of a body.
+enum Fetched {
+    Intact(Bytes),
+    /// Its message is finished; this replica has not applied that yet.
+    Released,
+    Lost,
+    /// A replica that may have it did not answer.
+    Unavailable,
+}
+
+/// Repairs suspects as long as the queue exists.
+pub(crate) fn spawn(queue: &Arc<Queue>) -> JoinHandle<()> {
+    tokio::spawn(run(Arc::downgrade(queue), Arc::clone(&queue.suspects)))
+}
+
+async fn run(queue: Weak<Queue>, suspects: Arc<Suspects>) {
+    loop {
+        if suspects.count() == 0 {
+            suspects.part_added.notified().await;
+        }
+        let Some(queue) = queue.upgrade() else { return };
+        if let Err(error) = queue.repair_bodies().await {
+            queue.maintenance_failed("repair damaged bodies", &error);
+        }
+        drop(queue);
+        suspects.rounds.send_replace(());
+        if suspects.count() > 0 {
+            // A timeout is a reason to try again, too.
+            let _ = timeout(RETRY_AFTER, suspects.part_added.notified()).await;
+        }
+    }
+}
+
+/// Whether a suspect is damaged and still needed. Blocks.
+fn confirm(
+    database: &Database,
+    place: Place,
+    suspect: &Suspect,
+) -> Result<Option<Needed>, MachineError> {
+    let (group, part) = place;
+    let expected = expected_part(database, group, part)?;
+    let is_intact = |bytes: Vec<u8>| match expected {
+        _ if bytes.is_empty() => true,
+        Some(expected) => body_part(&bytes) == expected,
+        None => suspect.size_bytes.is_none_or(|size| size == bytes.len() as u64),
+    };
+    if database.body(group, part)?.is_some_and(is_intact) {
+        return Ok(None);
+    }
+    let view = Overlay::new(database, group, database.epoch(group)?);
+    let is_live = live_bodies(&view, part.index.saturating_sub(1), part.index)?.contains(&part);
+    // The entry may have been purged, with its bodies, since the first look.
+    let expected = expected_part(database, group, part)?;
+    Ok((is_live || expected.is_some()).then_some(Needed { expected }))
+}
+
+/// Drops the suspects that need no repair, and reports the files of the others. Blocks.
+fn triage(database: &Database) -> Result<BTreeMap<Place, Needed>, MachineError> {
+    database.restore_blob_frames()?;
+    let (mut needed, mut unnamed) = (BTreeMap::new(), BTreeMap::new());
+    for (place, suspect) in database.suspects.all() {
+        let Some(need) = confirm(database, place, &suspect)? else {
+            database.suspects.remove(place);
+            continue;
+        };
+        needed.insert(place, need);
+        if suspect.file.is_none() {
+            unnamed.insert(keys::body(place.0, place.1), place);
+        }
+    }
+    if !unnamed.is_empty() {
+        let files = database.locate_damage(&unnamed.keys().copied().collect())?;
+        for (file, place) in files.into_values().zip(unnamed.into_values()) {
+            let (group, BodyPart { index, part }) = place;
+            let problem = format!("body {part} of entry {index} of {group} is unreadable");
+            database.report_blob_file(&file, &problem);
+            database.suspects.set_file(place, file);
+        }
+    }
+    Ok(needed)
+}
+
+impl Queue {
+    /// The body of a message. If it is damaged, waits a moment for its repair; without one,
+    /// [`Faults`] says why there is none.
+    pub(crate) async fn read_body(&self, at: Locator) -> Option<Bytes> {
+        let read = || self.read(at.group, move |state| state.body_or_fault(at));
+        let mut rounds = self.suspects.rounds.subscribe();
+        let mut body = read().await;
+        // The round that is running may have begun before the read.
+        for _ in 0..2 {
+            if body != Some(Err(BodyFault::Unavailable)) {
+                break;
+            }
+            self.suspects.part_added.notify_one();
+            if timeout(TIMEOUT, rounds.changed()).await.is_err() {
+                break;
+            }
+            body = read().await;
+        }
+        self.faults.set(at, body.clone().and_then(Result::err));
+        body?.ok()
+    }
+
+    async fn repair_bodies(&self) -> Result<(), MachineError> {
+        let needed = self.reader.read(|database| triage(database)).await?;
+        let suspects = self.suspects.all();
+        let repairs = needed.into_iter().filter_map(|(place, need)| {
+            Some(self.repair_body(place, need, suspects.get(&place)?.clone()))
+        });
+        let repairs: Vec<_> = repairs.collect();
+        let results: Vec<_> = stream::iter(repairs).buffer_unordered(CONCURRENT).collect().await;
+        results.into_iter().collect()
+    }
+
+    async fn repair_body(
+        &self,
+        place: Place,
+        need: Needed,
+        suspect: Suspect,
+    ) -> Result<(), MachineError> {
+        let Some(group) = self.groups.get(&place.0) else { return Ok(()) };
+        let (bytes, is_lost) = match self.fetch(group, place.1, need).await {
+            Fetched::Intact(bytes) => (bytes, false),
+            Fetched::Released => (Bytes::new(), false),
+            Fetched::Lost => (Bytes::new(), true),
+            Fetched::Unavailable => return Ok(()),
+        };
+        let _pinned = group.log().pin().await;
+        let write = move |database: &Arc<Database>| {
+            // Otherwise the log has changed meanwhile, and the next round looks again.
+            if confirm(database, place, &suspect)? == Some(need) {
+                let mut batch = database.batch();
+                batch.put(Family::Body, &keys::body(place.0, place.1), &bytes);
+                database.write(batch, false)?;
+                if let Some(file) = suspect.file.filter(|_| is_lost) {
+                    database.damage.lost(&file);
+                }
+                database.suspects.remove(place);
+            }
+            Ok(())
+        };
+        self.reader.read(write).await
+    }
+
+    async fn fetch(&self, group: &Group, part: BodyPart, need: Needed) -> Fetched {
+        let request = FetchBodyRequest {
+            group: group.id().0,
+            index: part.index,
+            part: part.part.into(),
+            expected: need.expected,
+        };
+        let figures = group.figures();
+        // A replica that is being filled may not know all members yet.
+        let is_sure = group.log().is_whole() && !figures.voters.is_empty();
+        let mut outcome = if is_sure { Fetched::Lost } else { Fetched::Unavailable };
+        for node in figures.voters.union(&figures.learners).filter(|node| **node != self.node) {
+            let reply = self.fetch_from(*node, request).await.unwrap_or_default();
+            match (reply.copy(), &outcome) {
+                (PeerCopy::Intact, _) => return Fetched::Intact(reply.bytes),
+                (PeerCopy::Released, _) => outcome = Fetched::Released,
+                (PeerCopy::Undecided, Fetched::Lost) => outcome = Fetched::Unavailable,
+                (PeerCopy::Undecided | PeerCopy::Missing, _) => {}
+            }
+        }
+        outcome
+    }
+
+    async fn fetch_from(&self, node: NodeId, request: FetchBodyRequest) -> Option<FetchBodyReply> {
+        let channel = self.peers.bulk(node).ok()?;
+        let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
+        Some(timeout(TIMEOUT, client.fetch_body(request)).await.ok()?.ok()?.into_inner())
+    }
+}
+
+/// Answers a node whose copy of a body is damaged.
+pub(crate) async fn serve(
+    group: &Group,
+    request: FetchBodyRequest,
+) -> Result<FetchBodyReply, Status> {
+    let part = u16::try_from(request.part).map_err(|_| Status::invalid_argument("no such part"))?;
+    let place = (group.id(), BodyPart { index: request.index, part });
+    let is_applied = group.applied_index() >= request.index;
+    let read =
+        move |database: &Arc<Database>| copy_of(database, place, request.expected, is_applied);
+    let read = group.reader().read(read).await;
+    let (copy, bytes) = read.map_err(|error| Status::unavailable(error.to_string()))?;
+    Ok(FetchBodyReply { copy: copy.into(), bytes: bytes.into() })
+}
+
+/// What this replica has of the body that a peer means. Blocks.
+fn copy_of(
+    database: &Database,
+    (group, part): (GroupId, BodyPart),
+    expected: Option<proto::BodyPart>,
+    is_applied: bool,
+) -> Result<(PeerCopy, Vec<u8>), StoreError> {
+    let copy = match (database.body(group, part)?, expected) {
+        (Some(bytes), _) if bytes.is_empty() => PeerCopy::Missing,
+        (Some(bytes), Some(expected)) if body_part(&bytes) == expected => {
+            return Ok((PeerCopy::Intact, bytes));
+        }
+        (Some(bytes), None) if is_applied => return Ok((PeerCopy::Intact, bytes)),
+        (Some(_), Some(_)) => PeerCopy::Missing,
+        // An entry that is not committed may be another one than the peer's.
+        (Some(_), None) => PeerCopy::Undecided,
+        (None, _) if database.has_body(group, part) => {
+            database.suspects.add((group, part), None);
+            PeerCopy::Missing
+        }
+        (None, _) if is_applied => PeerCopy::Released,
+        (None, _) => PeerCopy::Missing,
+    };
+    Ok((copy, Vec::new()))
+}

@@ -1,0 +1,314 @@
+//! Makes the salvaged rows of a partition consistent, and applies what is left of its log.
+//!
+//! Where the rows contradict each other, a recipient stays queued: a second copy of a message does
+//! less harm than a lost one.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::Locator;
+use convoy_proto::storage as proto;
+use convoy_state::codec;
+use convoy_state::machine::{BodyPart, Changes, Machine as _, MachineError, Row, Table, View as _};
+use convoy_state::model::{Due, OutboxPosition};
+use convoy_state::partition::apply::partition::PartitionMachine;
+use convoy_state::partition::keys as partition_keys;
+use prost::Message;
+
+use super::{Replica, SKIPPED_ENTRIES, SalvageReport};
+use crate::db::database::salvage::Wreck;
+use crate::db::database::{Family, decode};
+use crate::db::keys;
+use crate::db::overlay::Overlay;
+
+type Result<T> = std::result::Result<T, MachineError>;
+
+/// Rows that are read, and whose changes are written, at a time.
+const PAGE: usize = 1024;
+/// A key above all keys of a table.
+const END: [u8; 16] = [u8::MAX; 16];
+/// Added to the counts of open messages during a replay, which may finish a message twice.
+const SLACK: u64 = 1 << 40;
+
+/// What a partition holds after its rows were made consistent.
+#[derive(Default)]
+struct Census {
+    messages: u64,
+    recipients: u64,
+    outbox_rows: u64,
+    /// Messages whose body is lost.
+    without_body: u64,
+    /// Recipients whose row was missing, and was made again.
+    reopened: u64,
+    /// Recipients whose message is lost.
+    orphans: u64,
+    /// The highest entry that a row refers to.
+    highest: u64,
+}
+
+pub(super) fn salvage(
+    replica: &Replica<'_>,
+    wreck: &Wreck,
+    report: &mut SalvageReport,
+) -> Result<()> {
+    let counted = counters(replica)?;
+    let first_unapplied = replica.first_unapplied();
+    let before = reconcile(replica, wreck)?;
+    let mut found = (before.messages, before.recipients);
+    if found != (counted.open_messages, counted.open_recipients) || before.reopened > 0 {
+        replay(replica, 0..first_unapplied, true)?;
+        let again = reconcile(replica, wreck)?;
+        found = (again.messages, again.recipients);
+    }
+    write_counters(replica, counted)?;
+    replay(replica, first_unapplied..u64::MAX, false)?;
+    let after = reconcile(replica, wreck)?;
+    balance(replica, &after)?;
+    replica.finish(replica.last_index().max(after.highest) + SKIPPED_ENTRIES)?;
+
+    report.messages += after.messages;
+    report.recipients += after.recipients;
+    let lost = counted.open_recipients.saturating_sub(found.1);
+    let orphans = before.orphans.saturating_sub(found.1.saturating_sub(before.recipients));
+    let losses = [
+        (lost.max(orphans), "recipients lost with their envelopes"),
+        (
+            replica.holes_from(first_unapplied),
+            "log entries lost, each with up to 64 messages or results",
+        ),
+        (after.without_body, "messages without a body, which will bounce"),
+        (before.reopened, "recipients queued again, who may get a second copy"),
+    ];
+    let losses = losses.into_iter().filter(|(count, _)| *count > 0);
+    report.losses.extend(losses.map(|(count, what)| format!("{}: {what}: {count}", replica.group)));
+    Ok(())
+}
+
+fn counters(replica: &Replica<'_>) -> Result<proto::Counters> {
+    let row = replica.state().get(Table::State, partition_keys::COUNTERS)?;
+    Ok(decode(&row.unwrap_or_default())?)
+}
+
+fn write_counters(replica: &Replica<'_>, counters: proto::Counters) -> Result<()> {
+    let mut state = replica.state();
+    state.put(Table::State, partition_keys::COUNTERS, &counters.encode_to_vec());
+    Ok(state.write()?)
+}
+
+/// Sets the counters to what is there, so that `audit` adds up from now on.
+fn balance(replica: &Replica<'_>, census: &Census) -> Result<()> {
+    let old = counters(replica)?;
+    let new = proto::Counters {
+        accepted_messages: old.accepted_messages.max(census.messages),
+        accepted_recipients: old.delivered + old.bounced + old.deleted + census.recipients,
+        open_messages: census.messages,
+        open_recipients: census.recipients,
+        rows_made: old.rows_acknowledged + census.outbox_rows,
+        ..old
+    };
+    write_counters(replica, new)
+}
+
+/// Applies the readable entries of `range`. With `is_repeated` the state may include them already:
+/// their messages are stored again, and their accounting rows only where these are missing.
+fn replay(replica: &Replica<'_>, range: std::ops::Range<u64>, is_repeated: bool) -> Result<()> {
+    let counted = counters(replica)?;
+    let slack = proto::Counters { open_messages: SLACK, open_recipients: SLACK, ..counted };
+    write_counters(replica, slack)?;
+    for index in replica.terms.range(range).map(|(index, _)| *index) {
+        let Some(entry) = replica.entry(index)? else { continue };
+        let mut state = replica.state();
+        let from = partition_keys::outbox(OutboxPosition { index, n: 0 });
+        let to = partition_keys::outbox(OutboxPosition { index: index + 1, n: 0 });
+        let waiting = state.scan(Table::Outbox, &from, &to, usize::MAX)?;
+        let is_acknowledged =
+            state.get(Table::State, partition_keys::ACKNOWLEDGED)?.is_some_and(|upto| upto > from);
+        PartitionMachine::new(replica.group, Arc::default(), Arc::default())
+            .apply(&entry, &mut state)?;
+        if is_repeated && (is_acknowledged || !waiting.is_empty()) {
+            for row in state.scan(Table::Outbox, &from, &to, usize::MAX)? {
+                state.delete(Table::Outbox, &row.key);
+            }
+            waiting.iter().for_each(|row| state.put(Table::Outbox, &row.key, &row.value));
+        }
+        state.write()?;
+    }
+    Ok(())
+}
+
+/// Visits the rows of a table, and writes the changes after each page.
+fn each_row(
+    replica: &Replica<'_>,
+    table: Table,
+    mut visit: impl FnMut(&Row, &mut Overlay<'_>) -> Result<()>,
+) -> Result<()> {
+    let mut from = Vec::new();
+    loop {
+        let mut state = replica.state();
+        let page = state.scan(table, &from, &END, PAGE)?;
+        page.iter().try_for_each(|row| visit(row, &mut state))?;
+        state.write()?;
+        let Some(last) = page.last() else { return Ok(()) };
+        from = [&last.key[..], &[0]].concat();
+    }
+}
+
+/// Rebuilds everything that follows from the messages and their recipients.
+fn reconcile(replica: &Replica<'_>, wreck: &Wreck) -> Result<Census> {
+    let group = replica.group;
+    let mut queued = HashSet::new();
+    each_row(replica, Table::Due, |row, _| {
+        queued.extend(
+            partition_keys::read_due(group, &row.key).map(|due| (due.locator, due.recipient)),
+        );
+        Ok(())
+    })?;
+    let mut state = replica.state();
+    state.delete_range(Table::Due, &[], &END);
+    // The token of a lost message would make its client's second try look like a duplicate.
+    state.delete_range(Table::Token, &[], &END);
+    for kind in [partition_keys::HELD, partition_keys::UNCLAIMED] {
+        state.delete_range(Table::State, &[kind], &[kind + 1]);
+    }
+    let acknowledged = state.get(Table::State, partition_keys::ACKNOWLEDGED)?.unwrap_or_default();
+    state.delete_range(Table::Outbox, &[], &acknowledged);
+    state.write()?;
+
+    let highest = partition_keys::read_outbox(&acknowledged).map_or(0, |at| at.index);
+    let mut work =
+        Reconciling { replica, wreck, queued, census: Census { highest, ..Census::default() } };
+    each_row(replica, Table::Message, |row, state| work.message(row, state))?;
+    each_row(replica, Table::Recipient, |row, state| work.recipient(row, state))?;
+    let mut census = work.census;
+    each_row(replica, Table::Outbox, |row, _| {
+        census.outbox_rows += 1;
+        census.highest =
+            census.highest.max(partition_keys::read_outbox(&row.key).map_or(0, |at| at.index));
+        Ok(())
+    })?;
+    Ok(census)
+}
+
+struct Reconciling<'a> {
+    replica: &'a Replica<'a>,
+    wreck: &'a Wreck,
+    /// The recipients that the table of due times listed.
+    queued: HashSet<(Locator, u16)>,
+    census: Census,
+}
+
+impl Reconciling<'_> {
+    fn message(&mut self, row: &Row, state: &mut Overlay<'_>) -> Result<()> {
+        let Some(at) = partition_keys::read_message(self.replica.group, &row.key) else {
+            // A count of open recipients, which follows the row of its message.
+            let message = [&row.key[..row.key.len() - 1], &[0]].concat();
+            if state.get(Table::Message, &message)?.is_none() {
+                state.delete(Table::Message, &row.key);
+            }
+            return Ok(());
+        };
+        let message: proto::MessageRow = decode(&row.value)?;
+        let envelope: proto::EnvelopeOutline = decode(&message.envelope)?;
+        let mut has_body = true;
+        for piece in &message.body {
+            has_body &= self.copy_body(piece)?;
+        }
+        let open = self.open_recipients(at, &envelope, has_body, state)?;
+        if open == 0 {
+            state.delete(Table::Message, &row.key);
+            return Ok(());
+        }
+        if envelope.recipients.len() > 1 {
+            state.put(Table::Message, &partition_keys::open_count(at), &open.to_be_bytes());
+        }
+        for part in message.body.iter().map(part_of).filter(|part| part.index != at.index) {
+            state.put(Table::State, &partition_keys::chunk(partition_keys::HELD, part), &[]);
+        }
+        let token = proto::TokenRow { message: Some(codec::position(at)) };
+        state.put(Table::Token, &partition_keys::open_id(&envelope.id), &token.encode_to_vec());
+        self.census.messages += 1;
+        self.census.without_body += u64::from(!has_body);
+        self.census.highest = self.census.highest.max(at.index);
+        Ok(())
+    }
+
+    /// Makes the rows of open recipients again that are missing, and returns the number of all.
+    fn open_recipients(
+        &mut self,
+        at: Locator,
+        envelope: &proto::EnvelopeOutline,
+        has_body: bool,
+        state: &mut Overlay<'_>,
+    ) -> Result<u32> {
+        let (from, to) = partition_keys::recipients(at);
+        let rows = state.scan(Table::Recipient, &from, &to, usize::MAX)?;
+        let number = |row: &Row| Some(partition_keys::read_recipient(at.group, &row.key)?.1);
+        let present: HashSet<u16> = rows.iter().filter_map(number).collect();
+        let all = || (0..).zip(&envelope.recipients);
+        let is_known =
+            |number: u16| present.contains(&number) || self.queued.contains(&(at, number));
+        // Without a body and without recipients, it is the outdated row of a finished message.
+        let reopens_all = has_body && !all().any(|(number, _)| is_known(number));
+        let missing = all().filter(|(n, _)| !present.contains(n) && (reopens_all || is_known(*n)));
+        let mut open = u32::try_from(present.len()).unwrap_or(u32::MAX);
+        for (number, recipient) in missing {
+            let row = proto::RecipientRow {
+                due: Timestamp::now().0,
+                queue: recipient.queue.clone(),
+                size_bytes: envelope.size_bytes,
+                job: envelope.job.clone(),
+                ..proto::RecipientRow::default()
+            };
+            state.put(
+                Table::Recipient,
+                &partition_keys::recipient(at, number),
+                &row.encode_to_vec(),
+            );
+            open += 1;
+            self.census.reopened += u64::from(reopens_all);
+        }
+        Ok(open)
+    }
+
+    /// Copies a part of a body from the damaged store, or writes its tombstone. True if it is intact.
+    fn copy_body(&self, piece: &proto::BodyRef) -> Result<bool> {
+        let Replica { database, group, .. } = *self.replica;
+        let part = part_of(piece);
+        if database.body(group, part)?.is_some_and(|bytes| bytes.len() as u64 == piece.size_bytes) {
+            return Ok(true);
+        }
+        let bytes = self.wreck.body(group, part, piece.size_bytes);
+        let mut batch = database.batch();
+        batch.put(Family::Body, &keys::body(group, part), bytes.as_deref().unwrap_or_default());
+        database.write(batch, false)?;
+        Ok(bytes.is_some())
+    }
+
+    fn recipient(&mut self, row: &Row, state: &mut Overlay<'_>) -> Result<()> {
+        let Some((at, number)) = partition_keys::read_recipient(self.replica.group, &row.key)
+        else {
+            return Ok(());
+        };
+        if state.get(Table::Message, &partition_keys::message(at))?.is_none() {
+            state.delete(Table::Recipient, &row.key);
+            self.census.orphans += 1;
+            return Ok(());
+        }
+        let recipient: proto::RecipientRow = decode(&row.value)?;
+        if !recipient.held {
+            let due = Due { at: Timestamp(recipient.due), locator: at, recipient: number };
+            state.put(
+                Table::Due,
+                &partition_keys::due(&codec::read_queue_name(recipient.queue)?, &due),
+                &[],
+            );
+        }
+        self.census.recipients += 1;
+        Ok(())
+    }
+}
+
+fn part_of(piece: &proto::BodyRef) -> BodyPart {
+    BodyPart { index: piece.index, part: u16::try_from(piece.part).unwrap_or(u16::MAX) }
+}

@@ -1,0 +1,32 @@
+//! A queue on one node, for tests.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::id::NodeId;
+use convoy_state::api::Alone;
+use convoy_state::testing::Last;
+
+use crate::QueueOptions;
+use crate::db::FatalHook;
+use crate::db::testing::SIZES;
+use crate::raft::group::Timing;
+
+/// A queue in `dir` on a node that is alone. It has no accounting.
+pub fn options(dir: &Path, partitions: u32) -> QueueOptions {
+    QueueOptions {
+        dir: dir.to_owned(),
+        node: NodeId(1),
+        peers: Arc::new(Alone),
+        founder: true,
+        partitions,
+        accounting: Box::new(Last),
+        sizes: SIZES,
+        timing: Timing::default(),
+        commit_timeout: Duration::from_secs(30),
+        min_free_bytes: 0,
+        max_recipients: None,
+        fatal: FatalHook::new(|reason| panic!("the store failed: {reason}")),
+    }
+}

@@ -1,0 +1,418 @@
+//! TLS towards clients.
+
+pub mod failure;
+mod legacy_client_cert;
+mod sni;
+pub mod tickets;
+
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_config::settings::ServerTls;
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature,
+    verify_tls13_signature,
+};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{NoServerSessionStorage, VerifierBuilderError, WebPkiClientVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
+    SignatureScheme,
+};
+use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
+
+use self::sni::Certificates;
+use self::tickets::{Binding, TicketSecrets, Tickets};
+use crate::TlsError;
+use crate::cert::crl::{self, CrlFault};
+use crate::cert::inventory::Facts;
+use crate::cert::roots::Roots;
+use crate::cert::summary;
+use crate::connector::verify::{Fault, Verdict};
+use crate::suite::error_text::spaced;
+use crate::suite::provider::{protocol_versions, provider};
+
+/// TLS of a listener, ready for use.
+#[derive(Debug)]
+pub struct Acceptance {
+    /// For the handshake.
+    pub config: Arc<ServerConfig>,
+    /// Judges what clients present.
+    pub authorities: Arc<ClientAuthorities>,
+    /// The certificates that clients are shown.
+    pub certificates: Vec<Facts>,
+}
+
+/// Builds the configuration of a listener alone, see [`load`].
+///
+/// # Errors
+/// As [`load`].
+pub fn server_config(
+    tls: &ServerTls,
+    ask_client_certificate: bool,
+    secrets: &Arc<TicketSecrets>,
+) -> Result<Arc<ServerConfig>, TlsError> {
+    Ok(load(tls, ask_client_certificate, secrets)?.config)
+}
+
+/// Reads everything that a listener needs. Clients are asked for a certificate when there is a
+/// `ca_file` or `ask_client_certificate` is true; unless one is required, none is needed, and one
+/// that does not verify does not end the handshake: [`ClientAuthorities::judge`] tells later what
+/// it is worth. Tickets are made of `secrets`: they are good wherever the same secrets are, and as
+/// long as the same is demanded of clients.
+///
+/// Reads files; call it when the configuration is loaded, not per connection.
+///
+/// # Errors
+/// When a file or a cipher list cannot be used, no version is left, or certificates are required
+/// without authorities.
+pub fn load(
+    tls: &ServerTls,
+    ask_client_certificate: bool,
+    secrets: &Arc<TicketSecrets>,
+) -> Result<Acceptance, TlsError> {
+    let versions = protocol_versions(tls.versions)?;
+    let provider = provider(tls.versions, &tls.ciphers, tls.ciphersuites.as_deref(), &tls.groups)?;
+    let certificates = Certificates::load(tls)?;
+    let facts = certificates.facts(Timestamp::now());
+    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
+        .with_protocol_versions(&versions)?;
+    let authorities = Arc::new(ClientAuthorities::load(tls)?);
+    let asks = ask_client_certificate || tls.ca_file.is_some();
+    let builder = if asks {
+        builder.with_client_cert_verifier(Arc::new(Ask::new(&provider, &authorities)))
+    } else {
+        builder.with_no_client_auth()
+    };
+    let mut config = builder.with_cert_resolver(Arc::new(certificates));
+    // A client that asks for another protocol was tricked into speaking to this port.
+    config.alpn_protocols = vec![b"smtp".to_vec()];
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.max_early_data_size = 0;
+    // Ciphers are taken in the order of the configuration, whatever the client would like best.
+    config.ignore_client_order = true;
+    config.ticketer = Arc::new(Tickets::new(Arc::clone(secrets), authorities.binding(asks)));
+    config.send_tls13_tickets = 1;
+    Ok(Acceptance { config: Arc::new(config), authorities, certificates: facts })
+}
+
+/// As [`load`], for a listener whose clients speak HTTP. They are asked for a certificate when there
+/// is a `ca_file`.
+///
+/// # Errors
+/// As [`load`].
+pub fn load_for_http(
+    tls: &ServerTls,
+    secrets: &Arc<TicketSecrets>,
+) -> Result<Acceptance, TlsError> {
+    let acceptance = load(tls, false, secrets)?;
+    let mut config = (*acceptance.config).clone();
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Ok(Acceptance { config: Arc::new(config), ..acceptance })
+}
+
+/// The same certificates for browsers; and the facts about them. Where there is a `ca_file` they are
+/// asked for one of their own: they need none, and one that does not verify ends the handshake. Reads
+/// files.
+///
+/// # Errors
+/// As [`load`].
+pub fn for_browsers(tls: &ServerTls) -> Result<(Arc<ServerConfig>, Vec<Facts>), TlsError> {
+    let versions = protocol_versions(tls.versions)?;
+    let provider = provider(tls.versions, &tls.ciphers, tls.ciphersuites.as_deref(), &tls.groups)?;
+    let certificates = Certificates::load(tls)?;
+    let facts = certificates.facts(Timestamp::now());
+    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
+        .with_protocol_versions(&versions)?;
+    let builder = if tls.ca_file.is_some() {
+        let authorities = Arc::new(ClientAuthorities::load(tls)?);
+        let asking = Ask { verifies: true, ..Ask::new(&provider, &authorities) };
+        builder.with_client_cert_verifier(Arc::new(asking))
+    } else {
+        builder.with_no_client_auth()
+    };
+    let mut config = builder.with_cert_resolver(Arc::new(certificates));
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    // Without a ticketer there is nothing to resume.
+    config.send_tls13_tickets = 0;
+    Ok((Arc::new(config), facts))
+}
+
+/// The authorities that a listener trusts for client certificates.
+#[derive(Debug)]
+pub struct ClientAuthorities {
+    roots: Option<(Roots, Option<Arc<dyn ClientCertVerifier>>)>,
+    revocations: Vec<CertificateRevocationListDer<'static>>,
+    /// No handshake without a certificate that verifies.
+    required: bool,
+}
+
+/// What a client's certificate is worth.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Judgement {
+    /// There is no name to compare, so the best is [`Verdict::Trusted`].
+    pub verdict: Verdict,
+    /// Why it is not worth more.
+    pub fault: Option<Fault>,
+    /// The verdict in the words of the `Received` field; none where no certificate was shown.
+    pub words: Option<&'static str>,
+    /// It is within its dates, and nobody has revoked it as far as that has to be known: it may
+    /// stand for a user whose certificate it is, whoever issued it.
+    pub in_force: bool,
+}
+
+impl Judgement {
+    const fn of(
+        verdict: Verdict,
+        fault: Option<Fault>,
+        words: Option<&'static str>,
+        in_force: bool,
+    ) -> Self {
+        Self { verdict, fault, words, in_force }
+    }
+}
+
+impl ClientAuthorities {
+    /// Reads the files of authorities and of revocation lists; without authorities, every
+    /// certificate is untrusted.
+    ///
+    /// # Errors
+    /// When a file cannot be used, or certificates are required or revoked by nobody.
+    pub fn load(tls: &ServerTls) -> Result<Self, TlsError> {
+        let required = tls.require_client_certificate;
+        let Some(path) = &tls.ca_file else {
+            return match (required, &tls.crl_file) {
+                (true, _) => Err(TlsError::NoClientRoots("requiring client certificates needs")),
+                (false, Some(_)) => {
+                    Err(TlsError::NoClientRoots("revocation lists of clients need"))
+                }
+                (false, None) => Ok(Self { roots: None, revocations: Vec::new(), required }),
+            };
+        };
+        let roots = Roots::load(path)?;
+        let revocations = tls.crl_file.as_deref().map(crl::load).transpose()?;
+        let revocations = revocations.unwrap_or_default();
+        // A file may hold nothing but the clients' own certificates.
+        if roots.store().is_empty() {
+            return Ok(Self { roots: Some((roots, None)), revocations, required });
+        }
+        let provider = Arc::new(aws_lc_rs::default_provider());
+        let mut builder =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(roots.store()), provider);
+        if !revocations.is_empty() {
+            builder = builder.with_crls(revocations.clone()).enforce_revocation_expiration();
+        }
+        let verifier = builder.build().map_err(|error| match (error, &tls.crl_file) {
+            (VerifierBuilderError::InvalidCrl(error), Some(path)) => {
+                let fault = CrlFault::Damaged(format!(": {}", spaced(&format!("{error:?}"))));
+                TlsError::Revocations { path: path.clone(), fault }
+            }
+            (error, _) => TlsError::Setup(error.to_string()),
+        })?;
+        Ok(Self { roots: Some((roots, Some(verifier))), revocations, required })
+    }
+
+    /// What the certificates that a client presented (`peer_certificates()` after the handshake)
+    /// are worth at `now`. The client has proved that it holds the key of the first.
+    #[must_use]
+    pub fn judge(&self, presented: Option<&[CertificateDer<'_>]>, now: UnixTime) -> Judgement {
+        let Some([end_entity, intermediates @ ..]) = presented else {
+            return Judgement::of(Verdict::Anonymous, None, None, false);
+        };
+        let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
+        if !legacy_client_cert::is_provable(end_entity, &algorithms) {
+            let fault = Some(Fault::Signature);
+            return Judgement::of(Verdict::Untrusted, fault, Some(UNUSABLE), false);
+        }
+        let in_date = summary::is_in_date(end_entity, now);
+        if self.roots.is_none() {
+            let words = Some("not verified, no authorities");
+            return Judgement::of(Verdict::Untrusted, None, words, in_date);
+        }
+        match self.verify(end_entity, intermediates, now) {
+            Ok(()) => Judgement::of(Verdict::Trusted, None, Some("verified"), in_date),
+            Err(error) => {
+                let fault = fault(&error, end_entity);
+                let words = words(&error, &fault);
+                let in_force = in_date && ![REVOKED, REVOCATION_UNKNOWN].contains(&words);
+                Judgement::of(Verdict::Untrusted, Some(fault), Some(words), in_force)
+            }
+        }
+    }
+
+    fn verify(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let Some((roots, verifier)) = &self.roots else {
+            return Err(CertificateError::UnknownIssuer.into());
+        };
+        let verified = match verifier {
+            Some(verifier) => verifier.verify_client_cert(end_entity, intermediates, now),
+            None => Err(CertificateError::UnknownIssuer.into()),
+        };
+        match verified {
+            Ok(_) => Ok(()),
+            Err(_) if roots.pins(end_entity, now) => {
+                match crl::check(&self.revocations, end_entity, now) {
+                    // The operator trusts the certificate itself: its issuer need not be heard.
+                    Ok(()) | Err(CertificateError::UnknownRevocationStatus) => Ok(()),
+                    Err(error) => Err(error.into()),
+                }
+            }
+            Err(_) if legacy_client_cert::is_first_version(end_entity) => {
+                legacy_client_cert::verify(end_entity, roots.issuers(), now)?;
+                Ok(crl::check(&self.revocations, end_entity, now)?)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// A ticket carries the client's certificate past its verification, so it is good only where
+    /// the same is asked of clients, the same authorities count and the same is revoked.
+    fn binding(&self, asks: bool) -> Binding {
+        let how: &[u8] = match (asks, self.required) {
+            (false, _) => b"do not ask",
+            (true, false) => b"ask",
+            (true, true) => b"require",
+        };
+        let certificates = self.roots.iter().flat_map(|(roots, _)| roots.certificates());
+        let lists = self.revocations.iter().map(AsRef::as_ref);
+        Binding::of(std::iter::once(how).chain(certificates.map(AsRef::as_ref)).chain(lists))
+    }
+
+    fn hints(&self) -> Vec<DistinguishedName> {
+        self.roots.as_ref().map(|(roots, _)| roots.store().subjects()).unwrap_or_default()
+    }
+}
+
+fn fault(error: &Error, end_entity: &CertificateDer<'_>) -> Fault {
+    match error {
+        Error::InvalidCertificate(CertificateError::Revoked) => {
+            Fault::Other("it has been revoked".to_owned())
+        }
+        Error::InvalidCertificate(CertificateError::UnknownRevocationStatus) => {
+            Fault::Other("no revocation list tells of it".to_owned())
+        }
+        Error::InvalidCertificate(
+            CertificateError::ExpiredRevocationList
+            | CertificateError::ExpiredRevocationListContext { .. },
+        ) => Fault::Other("the revocation list is out of date".to_owned()),
+        other => Fault::of(other, end_entity),
+    }
+}
+
+const UNUSABLE: &str = "not verified, unusable";
+const REVOKED: &str = "not verified, revoked";
+const REVOCATION_UNKNOWN: &str = "not verified, revocation unknown";
+
+/// A fixed form for programs that read `Received`.
+const fn words(error: &Error, fault: &Fault) -> &'static str {
+    match (error, fault) {
+        (Error::InvalidCertificate(CertificateError::Revoked), _) => REVOKED,
+        (
+            Error::InvalidCertificate(
+                CertificateError::UnknownRevocationStatus
+                | CertificateError::ExpiredRevocationList
+                | CertificateError::ExpiredRevocationListContext { .. },
+            ),
+            _,
+        ) => REVOCATION_UNKNOWN,
+        (_, Fault::SelfSigned) => "not verified, self-signed",
+        (_, Fault::UnknownIssuer { .. }) => "not verified, unknown issuer",
+        (_, Fault::Expired) => "not verified, expired",
+        (_, Fault::NotYetValid) => "not verified, not valid yet",
+        _ => UNUSABLE,
+    }
+}
+
+/// Asks for a certificate. Unless it has to verify, it takes any, as long as the client holds its
+/// key, or that cannot be found out: [`ClientAuthorities::judge`] gives nothing for such a one.
+#[derive(Debug)]
+struct Ask {
+    algorithms: WebPkiSupportedAlgorithms,
+    hints: Vec<DistinguishedName>,
+    authorities: Arc<ClientAuthorities>,
+    /// One that is shown has to verify.
+    verifies: bool,
+}
+
+impl Ask {
+    fn new(provider: &CryptoProvider, authorities: &Arc<ClientAuthorities>) -> Self {
+        let algorithms = provider.signature_verification_algorithms;
+        let (hints, verifies) = (authorities.hints(), authorities.required);
+        Self { algorithms, hints, authorities: Arc::clone(authorities), verifies }
+    }
+
+    /// Looks again at a signature that the library could not check.
+    fn signature(
+        &self,
+        checked: Result<HandshakeSignatureValid, Error>,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let Err(Error::InvalidCertificate(error)) = checked else { return checked };
+        let signed = legacy_client_cert::is_first_version(cert)
+            && legacy_client_cert::has_signed(cert, message, dss, &self.algorithms);
+        let tolerated = !self.verifies && !legacy_client_cert::is_provable(cert, &self.algorithms);
+        if signed || tolerated {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(error.into())
+        }
+    }
+}
+
+impl ClientCertVerifier for Ask {
+    fn client_auth_mandatory(&self) -> bool {
+        self.authorities.required
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.hints
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        if self.verifies {
+            self.authorities.verify(end_entity, intermediates, now)?;
+        }
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let checked = verify_tls12_signature(message, cert, dss, &self.algorithms);
+        self.signature(checked, message, cert, dss)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let checked = verify_tls13_signature(message, cert, dss, &self.algorithms);
+        self.signature(checked, message, cert, dss)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests;

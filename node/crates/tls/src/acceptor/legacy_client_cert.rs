@@ -1,0 +1,76 @@
+//! Certificates of clients that rustls does not read, or whose keys it does not check.
+//!
+//! `openssl x509 -req` without a file of extensions makes certificates of X.509 version 1. They
+//! are common among those that people issue to their own servers, and say as much as others: whose
+//! key it is, and who says so.
+
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::{CertificateError, DigitallySignedStruct};
+use rustls_pki_types::{CertificateDer, UnixTime};
+use x509_parser::public_key::PublicKey;
+use x509_parser::x509::X509Version;
+
+use crate::cert::chain::{begins, is_signed_by};
+use crate::cert::summary::{self, parse};
+
+/// The least bits of an RSA key whose signatures are checked.
+const RSA_BITS_MIN: usize = 2048;
+
+/// Is it of X.509 version 1?
+pub(super) fn is_first_version(der: &CertificateDer<'_>) -> bool {
+    parse(der).is_some_and(|certificate| certificate.version() == X509Version::V1)
+}
+
+/// Can it be found out at all whether a client holds the key?
+pub(super) fn is_provable(
+    der: &CertificateDer<'_>,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> bool {
+    let Some(certificate) = parse(der) else { return false };
+    let key = certificate.public_key();
+    let strong = match key.parsed() {
+        Ok(PublicKey::RSA(key)) => key.key_size() >= RSA_BITS_MIN,
+        Ok(_) => true,
+        Err(_) => false,
+    };
+    let known = |id: &[u8]| begins(key.raw, id, 8);
+    strong && algorithms.all.iter().any(|one| known(one.public_key_alg_id().as_ref()))
+}
+
+/// Has the certificate's key made the signature over the handshake?
+pub(super) fn has_signed(
+    der: &CertificateDer<'_>,
+    message: &[u8],
+    signed: &DigitallySignedStruct,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> bool {
+    let Some(certificate) = parse(der) else { return false };
+    let key = certificate.public_key();
+    let public = &key.subject_public_key.data;
+    let fitting = algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+    fitting.flat_map(|(_, all)| all.iter()).any(|one| {
+        begins(key.raw, one.public_key_alg_id().as_ref(), 8)
+            && one.verify_signature(public, message, signed.signature()).is_ok()
+    })
+}
+
+/// Has one of these authorities issued it itself, and is it within its dates?
+pub(super) fn verify<'a>(
+    der: &CertificateDer<'_>,
+    authorities: impl Iterator<Item = &'a CertificateDer<'static>>,
+    now: UnixTime,
+) -> Result<(), CertificateError> {
+    let certificate = parse(der).ok_or(CertificateError::BadEncoding)?;
+    let issued = authorities.filter_map(parse).any(|authority| {
+        authority.subject().as_raw() == certificate.issuer().as_raw()
+            && is_signed_by(&certificate, &authority) == Some(true)
+    });
+    let (from, until) = summary::dates(der).ok_or(CertificateError::BadEncoding)?;
+    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+    match issued {
+        false => Err(CertificateError::UnknownIssuer),
+        true if now > until => Err(CertificateError::Expired),
+        true if now < from => Err(CertificateError::NotValidYet),
+        true => Ok(()),
+    }
+}

@@ -1,0 +1,112 @@
+//! The certificates of a listener, and which of them a client gets.
+//!
+//! Read as a whole: one file that cannot be used refuses the set. Nobody is refused for the name
+//! that he asks for, since senders ask for whatever the MX record said.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_config::settings::ServerTls;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::{CertifiedKey, SigningKey};
+use rustls::{CipherSuite, SignatureAlgorithm, SignatureScheme};
+use rustls_pki_types::CertificateDer;
+
+use crate::cert::inventory::Facts;
+use crate::cert::{chain, key, summary};
+use crate::suite::openssl_names;
+use crate::{Flaw, TlsError, Use};
+
+/// One certificate of a set.
+#[derive(Debug)]
+pub(crate) struct Member {
+    pub(crate) path: PathBuf,
+    pub(crate) certified: Arc<CertifiedKey>,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl Member {
+    pub(crate) fn leaf(&self) -> Option<&CertificateDer<'static>> {
+        self.certified.cert.first()
+    }
+}
+
+/// The certificates of a listener; at least one.
+#[derive(Debug)]
+pub(crate) struct Certificates {
+    members: Vec<Member>,
+}
+
+impl Certificates {
+    /// Reads all files.
+    ///
+    /// # Errors
+    /// Names the file and the cause.
+    pub(crate) fn load(tls: &ServerTls) -> Result<Self, TlsError> {
+        let files = std::iter::once(&tls.certificate).chain(&tls.further_certificates);
+        let member = |file| {
+            let loaded = key::load_with(file, &tls.key_files)?;
+            let (certified, warnings) = (loaded.certified, loaded.warnings);
+            let flaws = chain::flaws(&certified.cert, Use::Server, Timestamp::now(), |_| true);
+            if let Some(flaw) = flaws.into_iter().find(Flaw::is_fatal) {
+                return Err(TlsError::Chain { path: file.path.clone(), flaw });
+            }
+            Ok(Member { path: file.path.clone(), certified, warnings })
+        };
+        Ok(Self { members: files.map(member).collect::<Result<_, TlsError>>()? })
+    }
+
+    /// What there is to say about each.
+    pub(crate) fn facts(&self, now: Timestamp) -> Vec<Facts> {
+        let facts = |member: &Member| {
+            Facts::of(&member.path, &member.certified.cert, Use::Server, &member.warnings, now)
+        };
+        self.members.iter().filter_map(facts).collect()
+    }
+
+    /// The first that is for `name` and that the client can use. Without one, whoever asks gets
+    /// the first certificate, or its like with another kind of key.
+    fn choose(&self, name: Option<&str>, client: &Abilities<'_>) -> Option<&Arc<CertifiedKey>> {
+        let named = |member: &&Member| {
+            name.zip(member.leaf()).is_some_and(|(name, leaf)| summary::covers(leaf, name))
+        };
+        let usable = |member: &&Member| client.can_use(member.certified.key.as_ref());
+        let mut covering = self.members.iter().filter(named).peekable();
+        let first = covering.peek().copied().or_else(|| self.members.first())?;
+        let chosen = covering.find(usable).or_else(|| self.members.iter().find(usable));
+        Some(&chosen.unwrap_or(first).certified)
+    }
+}
+
+impl ResolvesServerCert for Certificates {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let client =
+            Abilities { schemes: hello.signature_schemes(), suites: hello.cipher_suites() };
+        self.choose(hello.server_name(), &client).cloned()
+    }
+}
+
+/// What a client says that it can verify.
+struct Abilities<'a> {
+    schemes: &'a [SignatureScheme],
+    suites: &'a [CipherSuite],
+}
+
+impl Abilities<'_> {
+    fn can_use(&self, key: &dyn SigningKey) -> bool {
+        let offers = |rows: &'static [openssl_names::SuiteName], word: &str| {
+            rows.iter().any(|row| row.name.contains(word) && self.suites.contains(&row.suite))
+        };
+        // In TLS 1.2 the suite names the kind of key, too.
+        let word = match key.algorithm() {
+            SignatureAlgorithm::RSA => "-RSA-",
+            _ => "-ECDSA-",
+        };
+        key.choose_scheme(self.schemes).is_some()
+            && (offers(&openssl_names::TLS13, "TLS_") || offers(&openssl_names::TLS12, word))
+    }
+}
+
+#[cfg(test)]
+mod tests;

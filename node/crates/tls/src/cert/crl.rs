@@ -1,0 +1,95 @@
+//! Lists of certificates that their authorities have revoked.
+
+use std::path::Path;
+
+use convoy_base::clock::Timestamp;
+use rustls::CertificateError;
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
+use x509_parser::revocation_list::CertificateRevocationList;
+
+use super::summary::{self, one_line};
+use crate::{TlsError, read};
+
+/// Why a file of revocation lists cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CrlFault {
+    /// There is no `BEGIN X509 CRL`.
+    #[error("no revocation list in this file")]
+    Empty,
+    /// A form from before 2002, without extensions; the authority is named.
+    #[error(
+        "the revocation list of {0} has version 1, which is not supported; openssl ca makes \
+         version 2 with `crlnumber` in its configuration"
+    )]
+    FirstVersion(String),
+    /// A block is not what it says.
+    #[error("damaged revocation list{0}")]
+    Damaged(String),
+}
+
+/// The lists of a PEM file; at least one. Other blocks are skipped.
+///
+/// # Errors
+/// When the file cannot be read, holds none, or one cannot be read.
+pub(crate) fn load(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
+    let failed = |fault| TlsError::Revocations { path: path.to_owned(), fault };
+    let lists = CertificateRevocationListDer::pem_slice_iter(&read(path)?)
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|error| failed(CrlFault::Damaged(format!(": {error}"))))?;
+    if lists.is_empty() {
+        return Err(failed(CrlFault::Empty));
+    }
+    match lists.iter().find_map(flaw) {
+        None => Ok(lists),
+        Some(fault) => Err(failed(fault)),
+    }
+}
+
+fn flaw(list: &CertificateRevocationListDer<'_>) -> Option<CrlFault> {
+    match parse(list) {
+        None => Some(CrlFault::Damaged(String::new())),
+        Some(parsed) if parsed.version().is_none() => {
+            Some(CrlFault::FirstVersion(one_line(parsed.issuer())))
+        }
+        Some(_) => None,
+    }
+}
+
+fn parse<'a>(list: &'a CertificateRevocationListDer<'_>) -> Option<CertificateRevocationList<'a>> {
+    x509_parser::parse_x509_crl(list.as_ref()).ok().map(|(_, list)| list)
+}
+
+/// What the lists say of a certificate that its issuer has signed, for those that webpki does not
+/// read. The lists are the operator's own, so nobody has to vouch for them.
+pub(crate) fn check(
+    lists: &[CertificateRevocationListDer<'_>],
+    der: &CertificateDer<'_>,
+    now: UnixTime,
+) -> Result<(), CertificateError> {
+    if lists.is_empty() {
+        return Ok(());
+    }
+    let certificate = summary::parse(der).ok_or(CertificateError::BadEncoding)?;
+    let issuer = certificate.issuer().as_raw();
+    let mut own = lists.iter().filter_map(parse).filter(|list| list.issuer().as_raw() == issuer);
+    let list = own.next().ok_or(CertificateError::UnknownRevocationStatus)?;
+    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+    if list.next_update().is_none_or(|until| until.timestamp() < now) {
+        return Err(CertificateError::ExpiredRevocationList);
+    }
+    let serial = &certificate.tbs_certificate.serial;
+    match list.iter_revoked_certificates().any(|revoked| revoked.serial() == serial) {
+        true => Err(CertificateError::Revoked),
+        false => Ok(()),
+    }
+}
+
+/// Those past their date, by the authority: certificates that they should tell of do not verify.
+pub(crate) fn overdue(lists: &[CertificateRevocationListDer<'_>], now: Timestamp) -> Vec<String> {
+    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+    let late = |list: &CertificateRevocationList<'_>| {
+        list.next_update().is_some_and(|until| until.timestamp() < now)
+    };
+    lists.iter().filter_map(parse).filter(late).map(|list| one_line(list.issuer())).collect()
+}

@@ -1,0 +1,134 @@
+//! The private keys that `domain-key` names: read with the configuration and good for as long as it
+//! is in force, whatever happens to the files.
+
+use std::collections::{HashMap, HashSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use convoy_config::model::domain_keys::{DomainKey, SigningKeys};
+use convoy_config::{Config, Diagnostic, Severity};
+use convoy_mailauth::dkim::Algorithm;
+
+use super::key;
+use crate::{KeyFault, TlsError};
+
+/// An RSA key that is not called short (RFC 8301 3.2).
+const ENOUGH_BITS: usize = 2048;
+/// What is certain to be said once need not be said for each of thousands of keys.
+const ERRORS_MAX: usize = 100;
+
+/// Reads every key once. An error refuses the configuration: mail would go out unsigned.
+#[must_use]
+pub fn load(config: &Config) -> (SigningKeys, Vec<Diagnostic>) {
+    let mut lines: Vec<&DomainKey> = config.domain_keys.all().collect();
+    lines.sort_by(|a, b| a.position.cmp(&b.position));
+    let mut seen: HashSet<&Path> = HashSet::new();
+    lines.retain(|line| seen.insert(&line.file.path));
+    let mut keys = HashMap::with_capacity(lines.len());
+    let mut errors = Vec::new();
+    let (mut open, mut short) = (Several::default(), Several::default());
+    for line in lines {
+        match key::mail_key(&line.file) {
+            Ok((key, warning)) => {
+                let is_short = key.algorithm() == Algorithm::RsaSha256 && key.bits() < ENOUGH_BITS;
+                short.note(line, is_short.then(|| format!("the RSA key has {} bits", key.bits())));
+                open.note(line, warning);
+                keys.insert(line.file.path.clone(), Arc::new(key));
+            }
+            Err(error) => errors.push(refused(line, &error)),
+        }
+        if errors.len() >= ERRORS_MAX {
+            break;
+        }
+    }
+    errors.extend(open.warning("the files of", None));
+    let advice = "receivers may come to refuse such signatures: 2048 bits are recommended";
+    errors.extend(short.warning("so it is with", Some(advice)));
+    (keys, errors)
+}
+
+fn refused(line: &DomainKey, error: &TlsError) -> Diagnostic {
+    let help = match error {
+        TlsError::Key { fault: KeyFault::PasswordNeeded, .. } => {
+            Some("give it with domain-key-password".to_owned())
+        }
+        _ => None,
+    };
+    said(Severity::Error, line, error.to_string(), help)
+}
+
+fn said(severity: Severity, line: &DomainKey, message: String, help: Option<String>) -> Diagnostic {
+    let width = line.file.path.display().to_string().chars().count().max(1);
+    Diagnostic { severity, message, position: Some(line.position.clone()), width, help }
+}
+
+/// The same remark about several keys: made once, at the first of them.
+#[derive(Default)]
+struct Several<'a> {
+    first: Option<(&'a DomainKey, String)>,
+    others: usize,
+}
+
+impl<'a> Several<'a> {
+    fn note(&mut self, line: &'a DomainKey, remark: Option<String>) {
+        match (&self.first, remark) {
+            (_, None) => {}
+            (None, Some(remark)) => self.first = Some((line, remark)),
+            (Some(_), Some(_)) => self.others += 1,
+        }
+    }
+
+    fn warning(self, what: &str, help: Option<&str>) -> Option<Diagnostic> {
+        let (line, remark) = self.first?;
+        let others = match self.others {
+            0 => String::new(),
+            1 => format!(" ({what} 1 other key, too)"),
+            n => format!(" ({what} {n} other keys, too)"),
+        };
+        let message = format!("{}: {remark}{others}", line.file.path.display());
+        Some(said(Severity::Warning, line, message, help.map(str::to_owned)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_config::source::MemoryFiles;
+
+    use super::*;
+
+    fn loaded(text: &str) -> (SigningKeys, Vec<String>) {
+        let files = MemoryFiles::default().with("config", text);
+        let config = convoy_config::load(Path::new("config"), &files).config.expect("no errors");
+        let (keys, said) = load(&config);
+        (keys, said.iter().map(ToString::to_string).collect())
+    }
+
+    #[test]
+    fn keys_are_read_and_what_is_wrong_is_said_where_they_are_named() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name).display().to_string();
+        for (name, algorithm) in [("a", "rsa:1024"), ("b", "rsa:1024"), ("c", "rsa:2048")] {
+            let bits = algorithm.strip_prefix("rsa:").unwrap();
+            let made = std::process::Command::new("openssl")
+                .args(["genrsa", "-out", &path(name), bits])
+                .output();
+            assert!(made.expect("this test needs the program openssl").status.success());
+        }
+        let (a, b, c, gone) = (path("a"), path("b"), path("c"), path("gone"));
+        let text = format!(
+            "domain-key s1,x.example,{a}\ndomain-key s2, *, {b}\n\
+             <virtual-mta v1>\n domain-key s3,x.example,{c}\n domain-key s1,y.example,{a}\n\
+             </virtual-mta>\n<domain-key-list l1>\n domain-key s4,x.example,{gone}\n\
+             </domain-key-list>\n"
+        );
+        let (keys, said) = loaded(&text);
+        assert_eq!(keys.len(), 3);
+        assert_eq!(said.len(), 2, "{said:?}");
+        let begins = format!("config:8:26: error: {gone}: No such file");
+        assert!(said[0].starts_with(&begins), "{}", said[0]);
+        let short = format!(
+            "config:1:25: warning: {a}: the RSA key has 1024 bits (so it is with 1 other key, too)"
+        );
+        assert!(said[1].starts_with(&short), "{}", said[1]);
+    }
+}

@@ -1,0 +1,148 @@
+//! Certificates in use, as operators want to see them.
+
+use std::path::{Path, PathBuf};
+
+use convoy_base::clock::Timestamp;
+use rustls_pki_types::CertificateDer;
+use sha2::{Digest as _, Sha256};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::public_key::PublicKey;
+
+use super::summary::{self, one_line};
+use super::{chain, roots};
+use crate::Use;
+
+/// What a certificate says, and what there is to say about it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Facts {
+    /// The file that it comes from; empty where it comes from no file of the operator's.
+    pub path: PathBuf,
+    /// The leaf.
+    pub leaf: Link,
+    /// Host names and addresses that it is for.
+    pub names: Vec<String>,
+    /// Kind of key: `ECDSA P-256`, `RSA 2048`, `Ed25519`.
+    pub key: String,
+    /// The certificates behind it, in the order in which they are sent.
+    pub issuers: Vec<Link>,
+    /// Each a phrase that names no file; without what comes and goes with time.
+    warnings: Vec<String>,
+    der: CertificateDer<'static>,
+}
+
+/// One certificate of a chain.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Link {
+    /// As for `openssl x509 -nameopt compat`.
+    pub subject: String,
+    /// The same for its issuer.
+    pub issuer: String,
+    /// Hexadecimal.
+    pub serial: String,
+    /// SHA-256 over the certificate, as `openssl x509 -fingerprint -sha256` prints it.
+    pub fingerprint: String,
+    /// Begin of validity.
+    pub from: Timestamp,
+    /// End of validity.
+    pub until: Timestamp,
+}
+
+impl Facts {
+    /// Looks at a chain in the order in which it is sent. None when it is not one.
+    #[must_use]
+    pub fn of(
+        path: &Path,
+        sent: &[CertificateDer<'_>],
+        used: Use,
+        warnings: &[String],
+        now: Timestamp,
+    ) -> Option<Self> {
+        let (leaf, issuers) = sent.split_first()?;
+        let parsed = summary::parse(leaf)?;
+        let flaws = chain::flaws(sent, used, now, roots::is_known_here);
+        let lasting = flaws.iter().filter(|flaw| !flaw.is_of_time()).map(ToString::to_string);
+        Some(Self {
+            path: path.to_owned(),
+            leaf: link(leaf)?,
+            names: summary::names(&parsed),
+            key: kind(&parsed),
+            issuers: issuers.iter().filter_map(link).collect(),
+            warnings: warnings.iter().cloned().chain(lasting).collect(),
+            der: leaf.clone().into_owned(),
+        })
+    }
+
+    /// Notes of certificates that are all of one listener if none is for `host`.
+    pub fn compare(set: &mut [Self], host: &str) {
+        let flaw = chain::wrong_name(set.iter().map(|facts| &facts.der), host);
+        if let (Some(flaw), Some(first)) = (flaw, set.first_mut()) {
+            first.warnings.push(flaw.to_string());
+        }
+    }
+
+    /// What operators should know at `now`, each a phrase that names no file.
+    #[must_use]
+    pub fn warnings(&self, now: Timestamp) -> Vec<String> {
+        self.warnings.iter().cloned().chain(self.dates(now)).collect()
+    }
+
+    /// What there is to say about the dates of the chain.
+    pub fn dates(&self, now: Timestamp) -> impl Iterator<Item = String> {
+        let links = std::iter::once(&self.leaf).chain(&self.issuers).enumerate();
+        links.filter_map(move |(n, link)| {
+            let seconds = |at: Timestamp| i64::try_from(at.as_secs()).unwrap_or(i64::MAX);
+            let dates = (seconds(link.from), seconds(link.until));
+            let flaw = chain::date(n, || link.subject.clone(), dates, now)?;
+            Some(flaw.to_string())
+        })
+    }
+
+    /// When the first certificate of the chain expires.
+    #[must_use]
+    pub fn until(&self) -> Timestamp {
+        let ends = self.issuers.iter().map(|link| link.until);
+        ends.fold(self.leaf.until, Timestamp::min)
+    }
+}
+
+fn link(der: &CertificateDer<'_>) -> Option<Link> {
+    let parsed = summary::parse(der)?;
+    let at = |seconds: i64| Timestamp(u64::try_from(seconds).unwrap_or(0).saturating_mul(1000));
+    let validity = parsed.validity();
+    Some(Link {
+        subject: one_line(parsed.subject()),
+        issuer: one_line(parsed.issuer()),
+        serial: parsed.raw_serial_as_string(),
+        fingerprint: fingerprint(der),
+        from: at(validity.not_before.timestamp()),
+        until: at(validity.not_after.timestamp()),
+    })
+}
+
+/// SHA-256 in hexadecimal with colons.
+fn fingerprint(der: &CertificateDer<'_>) -> String {
+    let digest = Sha256::digest(der.as_ref());
+    digest.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().join(":")
+}
+
+/// Curves and edwards keys by their identifier.
+const KINDS: [(&str, &str); 4] = [
+    ("1.2.840.10045.3.1.7", "ECDSA P-256"),
+    ("1.3.132.0.34", "ECDSA P-384"),
+    ("1.3.132.0.35", "ECDSA P-521"),
+    ("1.3.101.112", "Ed25519"),
+];
+
+fn kind(certificate: &X509Certificate<'_>) -> String {
+    let key = certificate.public_key();
+    if let Ok(PublicKey::RSA(rsa)) = key.parsed() {
+        return format!("RSA {}", rsa.key_size());
+    }
+    let curve = key.algorithm.parameters.as_ref().and_then(|any| any.as_oid().ok());
+    let identifier = curve.unwrap_or_else(|| key.algorithm.algorithm.clone()).to_id_string();
+    let known = KINDS.iter().find(|(known, _)| *known == identifier);
+    known.map_or(identifier.clone(), |(_, name)| (*name).to_owned())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,64 @@
+use std::process::Command;
+
+use super::*;
+use crate::testing::{Authority, Files, named};
+
+#[test]
+fn facts_are_those_that_openssl_prints() {
+    let files = Files::new();
+    let root = Authority::new("root");
+    let middle = root.under("middle");
+    let leaf = middle.issue(&named("mx", &["mx.example", "192.0.2.1"]));
+    let path = files.write("chain.pem", &format!("{leaf}{}", middle.pem));
+    let chain = roots::certificates(&path).unwrap();
+    let facts =
+        Facts::of(&path, &chain, Use::Server, &["noted".to_owned()], Timestamp::now()).unwrap();
+    assert_eq!(facts.names, ["mx.example", "192.0.2.1"]);
+    assert_eq!((facts.leaf.subject.as_str(), facts.key.as_str()), ("/CN=mx", "ECDSA P-256"));
+    assert_eq!((facts.leaf.issuer.as_str(), facts.issuers.len()), ("/CN=middle", 1));
+    assert_eq!(facts.warnings(Timestamp::now()), ["noted"]);
+    let mut set = [facts.clone(), facts.clone()];
+    Facts::compare(&mut set, "mx.example");
+    assert_eq!(set, [facts.clone(), facts.clone()]);
+    Facts::compare(&mut set, "mx2.example");
+    let told = set.each_ref().map(|facts| facts.warnings(Timestamp::now()).len());
+    assert_eq!(told, [2, 1], "said once");
+    let late = facts.leaf.until + std::time::Duration::from_secs(1);
+    let told: Vec<String> = facts.dates(late).collect();
+    assert_eq!(told[0], "the certificate has expired");
+    assert_eq!(facts.until(), facts.leaf.until.min(facts.issuers[0].until));
+
+    let output = Command::new("openssl")
+        .args(["x509", "-noout", "-fingerprint", "-sha256", "-serial", "-in"])
+        .arg(&path)
+        .output()
+        .expect("this test needs the program openssl");
+    let said = String::from_utf8(output.stdout).unwrap();
+    assert!(said.contains(&facts.leaf.fingerprint), "{said}\n{}", facts.leaf.fingerprint);
+    let serial = facts.leaf.serial.replace(':', "").to_uppercase();
+    assert!(said.contains(&format!("serial={serial}")), "{said}\n{serial}");
+}
+
+#[test]
+fn kinds_of_keys_have_their_usual_names() {
+    let files = Files::new();
+    let check = |options: &str, expected: &str| {
+        let run = |line: String| {
+            let status = Command::new("openssl")
+                .args(line.split(' '))
+                .current_dir(files.path(""))
+                .status()
+                .expect("this test needs the program openssl");
+            assert!(status.success(), "{line}");
+        };
+        run(format!("genpkey -quiet {options} -out key.pem"));
+        run("req -x509 -new -key key.pem -out crt.pem -days 30 -subj /CN=x".to_owned());
+        let chain = roots::certificates(&files.path("crt.pem")).unwrap();
+        let facts = Facts::of(Path::new(""), &chain, Use::Server, &[], Timestamp::now()).unwrap();
+        assert_eq!(facts.key, expected);
+    };
+    check("-algorithm RSA -pkeyopt rsa_keygen_bits:2048", "RSA 2048");
+    check("-algorithm EC -pkeyopt ec_paramgen_curve:P-384", "ECDSA P-384");
+    check("-algorithm EC -pkeyopt ec_paramgen_curve:P-521", "ECDSA P-521");
+    check("-algorithm ED25519", "Ed25519");
+}

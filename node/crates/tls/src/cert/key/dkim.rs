@@ -1,0 +1,102 @@
+//! Private keys that sign mail. They are read like those of certificates, and other kinds of them are
+//! good.
+
+use convoy_config::settings::CertificateFile;
+use convoy_mailauth::dkim::Key;
+use rustls_pki_types::PrivateKeyDer;
+use zeroize::Zeroizing;
+
+use super::{KeyFault, diagnose, mode_warning, only_key, parse, private_key};
+use crate::{TlsError, read};
+
+const CURVE: &str = "elliptic curve";
+
+/// A key in a file, and what the operator should know about the file.
+///
+/// # Errors
+/// Names the file and the cause.
+pub fn mail_key(file: &CertificateFile) -> Result<(Key, Option<String>), TlsError> {
+    let key = mail_key_in(&read(&file.path)?, file.password.as_deref());
+    let key = key.map_err(|fault| TlsError::Key { path: file.path.clone(), fault })?;
+    Ok((key, mode_warning(&file.path)))
+}
+
+/// A key in a text.
+///
+/// # Errors
+/// The cause.
+pub fn mail_key_in(text: &[u8], password: Option<&str>) -> Result<Key, KeyFault> {
+    let key = only_key(&mut parse(text)?.keys)?;
+    let key = Zeroizing::new(private_key(key, password)?);
+    Key::new(&key).map_err(|_| fault(&key))
+}
+
+/// Why this is no key for mail.
+fn fault(key: &PrivateKeyDer<'_>) -> KeyFault {
+    match diagnose::of(key) {
+        KeyFault::TooSmall(bits) if bits < 1024 => KeyFault::TooSmallForMail(bits),
+        KeyFault::TooSmall(_) => KeyFault::DamagedKey,
+        KeyFault::UnsupportedKind(kind) => KeyFault::NotForMail(kind),
+        KeyFault::UnnamedCurve => KeyFault::NotForMail(CURVE.to_owned()),
+        // One that is good for certificates, so nothing was found that is wrong with it.
+        _ if rustls::crypto::aws_lc_rs::sign::any_ecdsa_type(key).is_ok() => {
+            KeyFault::NotForMail(CURVE.to_owned())
+        }
+        fault => fault,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use convoy_mailauth::dkim::Algorithm;
+
+    use super::*;
+
+    fn openssl(arguments: &str) -> Vec<u8> {
+        let output = Command::new("openssl").args(arguments.split(' ')).output();
+        let output = output.expect("this test needs the program openssl");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        output.stdout
+    }
+
+    #[test]
+    fn keys_of_all_forms_sign_mail() {
+        for (arguments, algorithm, bits) in [
+            ("genrsa -traditional 1024", Algorithm::RsaSha256, 1024),
+            ("genrsa 1024", Algorithm::RsaSha256, 1024),
+            ("genrsa -traditional 2048", Algorithm::RsaSha256, 2048),
+            ("genrsa 2048", Algorithm::RsaSha256, 2048),
+            ("genrsa -traditional -aes256 -passout pass:abc 1536", Algorithm::RsaSha256, 1536),
+            ("genrsa -aes256 -passout pass:abc 2048", Algorithm::RsaSha256, 2048),
+            ("genpkey -algorithm ed25519", Algorithm::Ed25519Sha256, 256),
+        ] {
+            let key = mail_key_in(&openssl(arguments), Some("abc"));
+            let key = key.unwrap_or_else(|fault| panic!("{arguments}: {fault}"));
+            assert_eq!((key.algorithm(), key.bits()), (algorithm, bits), "{arguments}");
+        }
+    }
+
+    #[test]
+    fn others_are_refused_with_words() {
+        for (text, expected) in [
+            (openssl("genrsa 768"), "the RSA key has 768 bits; DKIM needs at least 1024"),
+            (
+                openssl("genpkey -algorithm ec -pkeyopt ec_paramgen_curve:P-256"),
+                "elliptic curve keys cannot sign mail: DKIM knows RSA and Ed25519",
+            ),
+            (
+                openssl("genpkey -algorithm ed448"),
+                "Ed448 keys cannot sign mail: DKIM knows RSA and Ed25519",
+            ),
+            (b"hello".to_vec(), "no private key in this file"),
+            (
+                openssl("genrsa -aes256 -passout pass:abc 2048"),
+                "the private key is encrypted: a password is needed",
+            ),
+        ] {
+            assert_eq!(mail_key_in(&text, None).unwrap_err().to_string(), expected);
+        }
+    }
+}

@@ -1,0 +1,309 @@
+//! What a configuration says about TLS, tried out before it is used: every certificate, key,
+//! authority and cipher list, with the place where it is configured.
+//!
+//! For `--check-config` and for a reload: an error refuses the configuration, so that a node never
+//! runs with a listener that cannot speak TLS.
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_config::settings::{
+    CertificateFile, ClientTls, DeliveryType, Endpoint, ServerTls, UserMethod,
+};
+use convoy_config::{Config, Diagnostic, Position, Severity};
+use convoy_dns::hickory;
+use rustls::sign::CertifiedKey;
+use rustls_pki_types::CertificateDer;
+
+use crate::acceptor::{self, ClientAuthorities};
+use crate::cert::roots::{self, Roots};
+use crate::cert::{chain, crl, key};
+use crate::connector::Connector;
+use crate::suite::cipher;
+use crate::{TlsError, Use};
+
+/// What is certain to be said once need not be said for each of thousands of sections.
+const DIAGNOSTICS_MAX: usize = 200;
+
+/// The switches of versions towards servers.
+const VERSIONS: [&str; 2] = ["smtp-tls-allow-tlsv1.2", "smtp-tls-allow-tlsv1.3"];
+
+/// Checks a file of HTTP headers. The HTTP client supplies it, because it is built on this crate.
+pub type CheckHeaders = fn(&Path) -> Result<(), String>;
+
+/// Tries out the TLS of a whole configuration. Reads files.
+#[must_use]
+pub fn check_with(config: &Config, now: Timestamp, check_headers: CheckHeaders) -> Vec<Diagnostic> {
+    let mut check = Check { config, now, check_headers, said: HashSet::new(), found: Vec::new() };
+    check.cipher_lists();
+    config.listener_tls().for_each(|tls| check.server(tls));
+    let web = &config.server.web;
+    if let Some(tls) = web.tls.as_ref().filter(|_| !web.addresses().is_empty()) {
+        match acceptor::for_browsers(tls) {
+            Ok(_) => tls.ca_file.iter().for_each(|path| check.roots(path)),
+            Err(error) => check.error(&error),
+        }
+    }
+    let (mut clients, mut endpoints) = (HashSet::<ClientTls>::new(), Vec::<Endpoint>::new());
+    for (domain, vmta) in config.representative_queues() {
+        let settings = config.queue(&domain, &vmta);
+        if settings.use_starttls && clients.insert(settings.tls.clone()) {
+            check.client(&settings.tls, &domain, &vmta);
+        }
+        if let DeliveryType::Http(to) = &settings.delivery_type
+            && !endpoints.contains(to)
+        {
+            check.endpoint(to);
+            endpoints.push((**to).clone());
+        }
+    }
+    if let Some(path) = &config.server.https_ca_file {
+        match Roots::load(path) {
+            Ok(roots) if roots.store().is_empty() => {
+                let message = format!("{}: no authority in this file", path.display());
+                check.say(Severity::Error, Some(path), message);
+            }
+            Ok(_) => check.roots(path),
+            Err(error) => check.error(&error),
+        }
+    }
+    check.anchors();
+    for webhook in config.acct_files.iter().filter_map(|file| file.webhook.as_ref()) {
+        check.endpoint(&webhook.endpoint);
+    }
+    for user in config.users.values() {
+        if let UserMethod::Certificate(path) = &user.method {
+            check.user(path);
+        }
+    }
+    check.found.sort_by(|a, b| a.position.cmp(&b.position));
+    check.found.truncate(DIAGNOSTICS_MAX);
+    check.found
+}
+
+struct Check<'a> {
+    config: &'a Config,
+    now: Timestamp,
+    check_headers: CheckHeaders,
+    said: HashSet<(Option<PathBuf>, String)>,
+    found: Vec<Diagnostic>,
+}
+
+impl Check<'_> {
+    /// Effect of every list; whether it selects anything is found out where it is used.
+    fn cipher_lists(&mut self) {
+        for list in &self.config.cipher_positions {
+            let selection = if list.directive.ends_with("suites") {
+                cipher::select_tls13(Some(&list.list))
+            } else {
+                cipher::select(&list.list)
+            };
+            let Ok(selection) = selection else { continue };
+            for note in &selection.notes {
+                let before = list.list.split_once(note.word()).map_or("", |(before, _)| before);
+                let column = u32::try_from(before.chars().count()).unwrap_or(0);
+                let at = list.position.right(column);
+                let width = note.word().chars().count();
+                let mut found = diagnostic(Severity::Warning, note.to_string(), Some(&at), width);
+                found.help = Some(format!("what is left: {}", selection.list()));
+                self.found.push(found);
+            }
+        }
+    }
+
+    fn server(&mut self, tls: &ServerTls) {
+        if let Err(error) = acceptor::load(tls, true, &Arc::default()) {
+            self.error(&error);
+        }
+        let files = std::iter::once(&tls.certificate).chain(&tls.further_certificates);
+        let chains: Vec<_> =
+            files.filter_map(|file| self.certificate(file, &tls.key_files, Use::Server)).collect();
+        // One that does not load may be the one with the name.
+        let all = chains.len() > tls.further_certificates.len();
+        let leaves = chains.iter().filter_map(|certified| certified.cert.first());
+        let flaw = chain::wrong_name(leaves, &self.config.server.host_name);
+        if let Some(flaw) = flaw.filter(|_| all) {
+            self.warn(&tls.certificate.path, &flaw.to_string());
+        }
+        if let Some(path) = &tls.ca_file {
+            self.roots(path);
+        }
+        match ClientAuthorities::load(tls) {
+            Ok(_) => self.revocations(tls.crl_file.as_deref()),
+            Err(error) => self.error(&error),
+        }
+    }
+
+    fn revocations(&mut self, path: Option<&Path>) {
+        let lists = path.map(crl::load).and_then(Result::ok).unwrap_or_default();
+        for issuer in crl::overdue(&lists, self.now) {
+            let message = format!(
+                "the revocation list of {issuer} is out of date: no certificate of its verifies"
+            );
+            path.iter().for_each(|path| self.warn(path, &message));
+        }
+    }
+
+    /// What is shown to a web server that something is posted to, and by what that is verified.
+    fn endpoint(&mut self, to: &Endpoint) {
+        if let Err(error) = Connector::new(&to.tls, None) {
+            self.error(&error);
+        }
+        if let Some(file) = &to.tls.certificate {
+            self.certificate(file, &[], Use::Client);
+        }
+        if let Some(path) = &to.tls.ca_file {
+            self.roots(path);
+        }
+        if let Some(path) = &to.extra_headers
+            && let Err(message) = (self.check_headers)(path)
+        {
+            self.say(Severity::Error, Some(path), message);
+        }
+    }
+
+    /// The TLS of a queue.
+    fn client(&mut self, tls: &ClientTls, domain: &str, vmta: &str) {
+        match Connector::new(tls, None) {
+            Err(TlsError::NoVersions) => self.no_versions(domain, vmta),
+            Err(error) => self.error(&error),
+            Ok(_) => {}
+        }
+        if let Some(file) = &tls.certificate {
+            self.certificate(file, &[], Use::Client);
+        }
+        if let Some(path) = &tls.ca_file {
+            self.roots(path);
+        }
+    }
+
+    /// Where the last one is switched off.
+    fn no_versions(&mut self, domain: &str, vmta: &str) {
+        let settings = self.config.show_settings(domain, vmta).into_iter();
+        let switches = settings.filter(|(name, ..)| VERSIONS.contains(&name.as_str()));
+        let last = switches.filter_map(|(_, _, place)| place).max();
+        let message = TlsError::NoVersions.to_string();
+        if self.said.insert((None, message.clone())) {
+            let width = VERSIONS[0].len();
+            self.found.push(diagnostic(Severity::Error, message, last.as_ref(), width));
+        }
+    }
+
+    fn anchors(&mut self) {
+        let Some(path) = &self.config.server.dnssec_trust_anchors else { return };
+        if let Err(error) = hickory::anchors(path) {
+            self.say(Severity::Error, Some(path.clone().as_path()), error.to_string());
+        }
+    }
+
+    fn user(&mut self, path: &Path) {
+        match roots::certificates(path) {
+            Ok(certificates) => self.chain(path, &certificates[..1], Use::User),
+            Err(error) => self.error(&error),
+        }
+    }
+
+    /// Why a file does not load, which another fault may have hidden so far, or what is unusual
+    /// about it.
+    fn certificate(
+        &mut self,
+        file: &CertificateFile,
+        key_files: &[CertificateFile],
+        used: Use,
+    ) -> Option<Arc<CertifiedKey>> {
+        let loaded = match key::load_with(file, key_files) {
+            Ok(loaded) => loaded,
+            Err(error) => {
+                self.error(&error);
+                return None;
+            }
+        };
+        for warning in loaded.warnings {
+            self.warn(&file.path, &warning);
+        }
+        self.chain(&file.path, &loaded.certified.cert, used);
+        Some(loaded.certified)
+    }
+
+    fn chain(&mut self, path: &Path, chain: &[CertificateDer<'_>], used: Use) {
+        for flaw in chain::flaws(chain, used, self.now, roots::is_known_here) {
+            if flaw.is_fatal() {
+                self.error(&TlsError::Chain { path: path.to_owned(), flaw });
+            } else {
+                self.warn(path, &flaw.to_string());
+            }
+        }
+    }
+
+    fn roots(&mut self, path: &Path) {
+        match Roots::load(path) {
+            Ok(roots) if roots.skipped() > 0 => {
+                let skipped = roots.skipped();
+                self.warn(path, &format!("{skipped} certificates cannot be read and are skipped"));
+            }
+            Ok(_) => {}
+            Err(error) => self.error(&error),
+        }
+    }
+
+    fn warn(&mut self, path: &Path, message: &str) {
+        let message = format!("{}: {message}", path.display());
+        self.say(Severity::Warning, Some(path), message);
+    }
+
+    fn error(&mut self, error: &TlsError) {
+        let path = match error {
+            TlsError::Read { path, .. }
+            | TlsError::Key { path, .. }
+            | TlsError::Chain { path, .. }
+            | TlsError::Revocations { path, .. }
+            | TlsError::Roots { path, .. } => Some(path.as_path()),
+            TlsError::Cipher(cipher) => return self.cipher_error(cipher),
+            TlsError::NoVersions | TlsError::NoClientRoots(_) | TlsError::Setup(_) => None,
+        };
+        self.say(Severity::Error, path, error.to_string());
+    }
+
+    /// At every place that gives the list; a list that is nobody's comes from a default.
+    fn cipher_error(&mut self, error: &cipher::CipherError) {
+        let lists = self.config.cipher_positions.iter().filter(|list| list.list == error.text());
+        let places: Vec<_> = lists.map(|list| list.position.clone()).collect();
+        if !self.said.insert((None, error.to_string())) {
+            return;
+        }
+        let width = error.text().chars().count();
+        for place in &places {
+            let message = error.to_string();
+            self.found.push(diagnostic(Severity::Error, message, Some(place), width));
+        }
+        if places.is_empty() {
+            self.found.push(diagnostic(Severity::Error, error.to_string(), None, 0));
+        }
+    }
+
+    /// Says something once, at the first place that names the file.
+    fn say(&mut self, severity: Severity, path: Option<&Path>, message: String) {
+        if !self.said.insert((path.map(Path::to_owned), message.clone())) {
+            return;
+        }
+        let mut places = self.config.file_positions.iter();
+        let place = path.and_then(|path| places.find(|file| file.path == path));
+        let width = path.map_or(0, |path| path.display().to_string().chars().count());
+        let position = place.map(|place| &place.position);
+        self.found.push(diagnostic(severity, message, position, width));
+    }
+}
+
+fn diagnostic(
+    severity: Severity,
+    message: String,
+    position: Option<&Position>,
+    width: usize,
+) -> Diagnostic {
+    Diagnostic { severity, message, position: position.cloned(), width: width.max(1), help: None }
+}
+
+#[cfg(test)]
+mod tests;

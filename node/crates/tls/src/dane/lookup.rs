@@ -1,0 +1,177 @@
+//! What DNSSEC says of a mail exchanger: which questions, in which order, and what follows
+//! (RFC 7672 2.2).
+
+use std::net::IpAddr;
+
+use convoy_dns::dnssec::{Canonical, Security, Signed, SignedHost, Unanswered, Validate};
+use convoy_dns::tlsa::Tlsa;
+
+use super::Check;
+use crate::policy::Dane;
+
+/// What was found for one host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Found {
+    /// For the decision.
+    pub state: Dane,
+    /// The name is beyond doubt: the exchanger's record is signed, or there is none.
+    pub sound_route: bool,
+    /// Where records were found: the name to ask the server for.
+    pub base: String,
+    /// All of them, also those that cannot be used.
+    pub records: Vec<Tlsa>,
+    /// What to verify by, when the state is [`Dane::Usable`].
+    pub check: Option<Check>,
+    /// What was learned, step by step.
+    pub steps: Vec<String>,
+}
+
+/// A host as the route has it.
+#[derive(Clone, Copy, Debug)]
+pub struct Target<'a> {
+    /// The domain whose mail exchanger it is; none when it was named by the configuration.
+    pub domain: Option<&'a str>,
+    /// Its name, lower case.
+    pub host: &'a str,
+    /// The address that is connected to.
+    pub address: IpAddr,
+    /// The port.
+    pub port: u16,
+}
+
+/// Asks. Never fails: what cannot be answered is [`Dane::Bogus`], so that nothing can be had by
+/// suppressing an answer.
+pub async fn find(resolver: &dyn Validate, target: Target<'_>) -> Found {
+    let mut search = Search { resolver, target, found: Found::none(target.host) };
+    if target.host.parse::<IpAddr>().is_ok() {
+        search.say("an address has no TLSA records".to_owned());
+        return search.found;
+    }
+    match search.run().await {
+        Ok(state) => search.found.state = state,
+        Err(stopped) => {
+            search.say(stopped);
+            search.found.state = Dane::Bogus;
+        }
+    }
+    search.found
+}
+
+impl Found {
+    fn none(host: &str) -> Self {
+        Self {
+            state: Dane::NotAsked,
+            sound_route: false,
+            base: host.to_owned(),
+            records: Vec::new(),
+            check: None,
+            steps: Vec::new(),
+        }
+    }
+}
+
+struct Search<'a> {
+    resolver: &'a dyn Validate,
+    target: Target<'a>,
+    found: Found,
+}
+
+impl Search<'_> {
+    fn say(&mut self, step: String) {
+        self.found.steps.push(step);
+    }
+
+    /// The state; or the answer that was missing.
+    async fn run(&mut self) -> Result<Dane, String> {
+        if !self.exchanger_is_signed().await? {
+            return Ok(Dane::Absent);
+        }
+        let bases = self.bases().await?;
+        for base in bases {
+            let owner = format!("_{}._tcp.{base}", self.target.port);
+            let answer = self.resolver.signed_tlsa(owner.clone()).await;
+            let Signed { records, security } = answer.map_err(missing(&owner, "TLSA"))?;
+            self.say(format!("{owner} TLSA: {} ({security})", count(records.len())));
+            if !records.is_empty() && security == Security::Secure {
+                self.found.base = base;
+                return Ok(self.take(records));
+            }
+        }
+        Ok(Dane::Absent)
+    }
+
+    /// A host that an unsigned record names may be anybody's.
+    async fn exchanger_is_signed(&mut self) -> Result<bool, String> {
+        let Some(domain) = self.target.domain else {
+            self.found.sound_route = true;
+            self.say(format!("{} is named by the configuration", self.target.host));
+            return Ok(true);
+        };
+        let answer = self.resolver.signed_mx(domain.to_owned()).await;
+        let Signed { records, security } = answer.map_err(missing(domain, "MX"))?;
+        self.say(format!("{domain} MX: {} ({security})", count(records.len())));
+        let host = self.target.host;
+        let named = records.iter().any(|mx| mx.host == host)
+            || (records.is_empty() && domain.eq_ignore_ascii_case(host));
+        if security == Security::Secure && !named {
+            return Err(format!("{host} is not among the exchangers of {domain}"));
+        }
+        // Without an exchanger the domain's own name is the host's. No other is: who can forge answers
+        // could name a host of his own in one, and take it back in the next.
+        self.found.sound_route = security == Security::Secure || (records.is_empty() && named);
+        Ok(security == Security::Secure)
+    }
+
+    /// Names under which TLSA records may be, the best first.
+    async fn bases(&mut self) -> Result<Vec<String>, String> {
+        let host = self.target.host.to_owned();
+        let ipv6 = self.target.address.is_ipv6();
+        let kind = if ipv6 { "AAAA" } else { "A" };
+        let answer = self.resolver.signed_host(host.clone(), ipv6).await;
+        let SignedHost { addresses, canonical } = answer.map_err(missing(&host, kind))?;
+        let Signed { records, security } = addresses;
+        self.say(format!("{host} {kind}: {} ({security})", count(records.len())));
+        // That a host has no address any more is said by whoever wants no other question asked.
+        let must_be_there = security == Security::Secure || records.is_empty();
+        if must_be_there && !records.contains(&self.target.address) {
+            return Err(format!("{} is not among the addresses of {host}", self.target.address));
+        }
+        if let Some(Canonical { name, first }) = &canonical {
+            self.say(format!("{host} is an alias of {name} ({first})"));
+        }
+        Ok(match (security, canonical) {
+            (Security::Secure, None) => vec![host],
+            (Security::Secure, Some(alias)) => vec![alias.name, host],
+            (Security::Insecure, Some(Canonical { first: Security::Secure, .. })) => vec![host],
+            (Security::Insecure, Some(_) | None) => Vec::new(),
+        })
+    }
+
+    fn take(&mut self, records: Vec<Tlsa>) -> Dane {
+        let mut names = vec![self.found.base.clone()];
+        let others = [Some(self.target.host), self.target.domain];
+        for name in others.into_iter().flatten().map(str::to_owned) {
+            if !names.contains(&name) {
+                names.push(name);
+            }
+        }
+        for record in &records {
+            let usable = if super::is_usable(record) { "" } else { " (cannot be used)" };
+            self.found.steps.push(format!("TLSA {record}{usable}"));
+        }
+        self.found.check = Check::new(&records, names);
+        self.found.records = records;
+        if self.found.check.is_some() { Dane::Usable } else { Dane::Unusable }
+    }
+}
+
+fn count(records: usize) -> String {
+    if records == 0 { "none".to_owned() } else { records.to_string() }
+}
+
+fn missing(name: &str, kind: &str) -> impl FnOnce(Unanswered) -> String {
+    move |why| format!("{name} {kind}: {why}")
+}
+
+#[cfg(test)]
+mod tests;

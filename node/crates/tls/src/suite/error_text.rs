@@ -1,0 +1,104 @@
+//! What the TLS library complains of, in words for logs, accounting and `mtactl`.
+
+use rustls::{CertificateError, Error, PeerIncompatible};
+
+/// Why a handshake failed, a phrase without a full stop.
+pub fn words(error: &Error) -> String {
+    match error {
+        Error::PeerIncompatible(why) => incompatible(why),
+        Error::PeerMisbehaved(why) => spaced(&format!("{why:?}")),
+        Error::AlertReceived(alert) => spaced(&format!("{alert:?}")),
+        Error::InvalidCertificate(why) => certificate(why),
+        Error::InvalidMessage(_) => "what came is not TLS".to_owned(),
+        other => other.to_string(),
+    }
+}
+
+/// Why a session ended that was in TLS already.
+#[must_use]
+pub fn phrase(error: &Error) -> String {
+    match error {
+        Error::AlertReceived(_) => format!("the server ended TLS: {}", words(error)),
+        other => format!("TLS: {}", words(other)),
+    }
+}
+
+fn incompatible(why: &PeerIncompatible) -> String {
+    match why {
+        PeerIncompatible::NoKxGroupsInCommon => "no key exchange group in common".to_owned(),
+        PeerIncompatible::ServerDoesNotSupportTls12Or13
+        | PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig
+        | PeerIncompatible::SupportedVersionsExtensionRequired
+        // TLS 1.1 does not have it.
+        | PeerIncompatible::SignatureAlgorithmsExtensionRequired
+        | PeerIncompatible::Tls12NotOffered
+        | PeerIncompatible::Tls12NotOfferedOrEnabled => "no version of TLS in common".to_owned(),
+        other => spaced(&format!("{other:?}")),
+    }
+}
+
+/// What is wrong with a certificate: "it ...".
+pub fn certificate(why: &CertificateError) -> String {
+    match why {
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
+            "it has expired".to_owned()
+        }
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+            "it is not valid yet".to_owned()
+        }
+        // The library would list all names that it is for.
+        CertificateError::NotValidForNameContext { expected, .. } => {
+            format!("it is not for {}", expected.to_str())
+        }
+        CertificateError::UnknownIssuer => "its issuer is not trusted".to_owned(),
+        CertificateError::Revoked => "it is revoked".to_owned(),
+        CertificateError::Other(other) => spaced(&other.to_string()),
+        other => {
+            let text = other.to_string();
+            if text.contains(' ') { text } else { spaced(&text) }
+        }
+    }
+}
+
+/// `HandshakeFailure` as `handshake failure`.
+pub(crate) fn spaced(name: &str) -> String {
+    let mut text = String::with_capacity(name.len() + 4);
+    let mut previous_upper = true;
+    for c in name.chars() {
+        let upper = c.is_ascii_uppercase();
+        if upper && !previous_upper {
+            text.push(' ');
+        }
+        text.push(c.to_ascii_lowercase());
+        previous_upper = upper;
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::{AlertDescription, PeerMisbehaved};
+    use rustls_pki_types::ServerName;
+
+    use super::*;
+
+    #[test]
+    fn people_read_no_names_of_types() {
+        let wrong_name = CertificateError::NotValidForNameContext {
+            expected: ServerName::try_from("mx.example").unwrap(),
+            presented: vec!["DnsName(\"a.example\")".to_owned(); 100],
+        };
+        for (error, expected) in [
+            (Error::AlertReceived(AlertDescription::HandshakeFailure), "handshake failure"),
+            (Error::AlertReceived(AlertDescription::UnknownCA), "unknown ca"),
+            (PeerIncompatible::NoCipherSuitesInCommon.into(), "no cipher suites in common"),
+            (PeerIncompatible::Tls12NotOffered.into(), "no version of TLS in common"),
+            (PeerMisbehaved::TooMuchEarlyDataReceived.into(), "too much early data received"),
+            (wrong_name.into(), "it is not for mx.example"),
+            (CertificateError::BadEncoding.into(), "bad encoding"),
+            (Error::NoCertificatesPresented, "peer sent no certificates"),
+        ] {
+            assert_eq!(words(&error), expected);
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! The cryptography of one rustls configuration: suites, key exchange groups, versions.
+
+use std::sync::Arc;
+
+use convoy_config::model::tls_groups::KeyGroup;
+use convoy_config::settings::TlsVersions;
+use rustls::crypto::aws_lc_rs::{self, kx_group};
+use rustls::crypto::{CryptoProvider, SupportedKxGroup};
+use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
+
+use super::cipher::{self, Suite};
+use crate::TlsError;
+
+/// The provider for a cipher string, a TLS 1.3 list and a set of versions. The string of a version
+/// that is switched off is not looked at.
+pub(crate) fn provider(
+    versions: TlsVersions,
+    ciphers: &str,
+    ciphersuites: Option<&str>,
+    groups: &[KeyGroup],
+) -> Result<Arc<CryptoProvider>, TlsError> {
+    let mut suites: Vec<Suite> = Vec::new();
+    if versions.v1_3 {
+        suites.extend(cipher::select_tls13(ciphersuites)?.suites);
+    }
+    if versions.v1_2 {
+        suites.extend(cipher::select(ciphers)?.suites);
+    }
+    Ok(Arc::new(CryptoProvider {
+        cipher_suites: suites.into_iter().filter_map(implementation).collect(),
+        kx_groups: groups.iter().copied().map(key_exchange).collect(),
+        ..aws_lc_rs::default_provider()
+    }))
+}
+
+fn key_exchange(group: KeyGroup) -> &'static dyn SupportedKxGroup {
+    match group {
+        KeyGroup::X25519MlKem768 => kx_group::X25519MLKEM768,
+        KeyGroup::Secp256r1MlKem768 => kx_group::SECP256R1MLKEM768,
+        KeyGroup::X25519 => kx_group::X25519,
+        KeyGroup::Secp256r1 => kx_group::SECP256R1,
+        KeyGroup::Secp384r1 => kx_group::SECP384R1,
+    }
+}
+
+fn implementation(suite: Suite) -> Option<SupportedCipherSuite> {
+    aws_lc_rs::ALL_CIPHER_SUITES.iter().find(|known| known.suite() == suite.suite).copied()
+}
+
+/// The versions for rustls.
+pub(crate) fn protocol_versions(
+    versions: TlsVersions,
+) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
+    let switches =
+        [(versions.v1_3, &rustls::version::TLS13), (versions.v1_2, &rustls::version::TLS12)];
+    let on: Vec<_> = switches.into_iter().filter(|(on, _)| *on).map(|(_, v)| v).collect();
+    if on.is_empty() { Err(TlsError::NoVersions) } else { Ok(on) }
+}

@@ -1,0 +1,177 @@
+//! Certificates and files for the tests of this module.
+
+pub mod web_server;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_config::model::tls_groups::KeyGroup;
+use convoy_config::settings::{CertificateFile, ClientTls, ServerTls, TlsVersions};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
+    DnType, IsCa, Issuer, KeyIdMethod, KeyPair, RevokedCertParams, SerialNumber,
+};
+use tokio_rustls::TlsAcceptor;
+
+use crate::acceptor::tickets::TicketSecrets;
+
+pub const BOTH: TlsVersions = TlsVersions { v1_2: true, v1_3: true };
+pub const ONLY_1_2: TlsVersions = TlsVersions { v1_2: true, v1_3: false };
+pub const ONLY_1_3: TlsVersions = TlsVersions { v1_2: false, v1_3: true };
+
+/// An authority of the tests' own.
+pub struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    /// Its certificate.
+    pub pem: String,
+}
+
+impl Authority {
+    pub fn new(name: &str) -> Self {
+        let mut parameters = named(name, &[]);
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let key = KeyPair::generate().unwrap();
+        let pem = parameters.self_signed(&key).unwrap().pem();
+        Self { issuer: Issuer::new(parameters, key), pem }
+    }
+
+    /// An authority that this one has made.
+    pub fn under(&self, name: &str) -> Self {
+        let mut parameters = named(name, &[]);
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        self.with(parameters)
+    }
+
+    /// Whoever has a certificate like this and signs others with its key.
+    pub fn with(&self, parameters: CertificateParams) -> Self {
+        let key = KeyPair::generate().unwrap();
+        let pem = parameters.signed_by(&key, &self.issuer).unwrap().pem();
+        Self { issuer: Issuer::new(parameters, key), pem }
+    }
+
+    /// The list of these serial numbers as revoked, good until `until`.
+    pub fn revoke(&self, serials: &[u64], until: Timestamp) -> String {
+        let at = |at: Timestamp| {
+            rcgen::date_time_ymd(1970, 1, 1) + std::time::Duration::from_secs(at.as_secs())
+        };
+        let revoked = |serial: &u64| RevokedCertParams {
+            serial_number: SerialNumber::from(*serial),
+            revocation_time: rcgen::date_time_ymd(2024, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: rcgen::date_time_ymd(2024, 1, 1),
+            next_update: at(until),
+            crl_number: SerialNumber::from(1),
+            issuing_distribution_point: None,
+            revoked_certs: serials.iter().map(revoked).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        list.signed_by(&self.issuer).unwrap().pem().unwrap()
+    }
+
+    /// A certificate and its key.
+    pub fn issue(&self, parameters: &CertificateParams) -> String {
+        let key = KeyPair::generate().unwrap();
+        let certificate = parameters.signed_by(&key, &self.issuer).unwrap();
+        format!("{}{}", certificate.pem(), key.serialize_pem())
+    }
+}
+
+/// Parameters of a certificate with a common name and host names.
+pub fn named(common_name: &str, hosts: &[&str]) -> CertificateParams {
+    let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
+    let mut parameters = CertificateParams::new(hosts).unwrap();
+    parameters.distinguished_name = DistinguishedName::new();
+    parameters.distinguished_name.push(DnType::CommonName, common_name);
+    parameters
+}
+
+/// A certificate that nobody issued, with its key.
+pub fn self_signed(parameters: &CertificateParams) -> String {
+    let key = KeyPair::generate().unwrap();
+    format!("{}{}", parameters.self_signed(&key).unwrap().pem(), key.serialize_pem())
+}
+
+/// Files that live as long as a test.
+pub struct Files(tempfile::TempDir);
+
+impl Files {
+    pub fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    pub fn write(&self, name: &str, content: &str) -> PathBuf {
+        let path = self.path(name);
+        std::fs::write(&path, content).unwrap();
+        let private = std::os::unix::fs::PermissionsExt::from_mode(0o600);
+        std::fs::set_permissions(&path, private).unwrap();
+        path
+    }
+
+    pub fn certificate(&self, name: &str, content: &str) -> CertificateFile {
+        CertificateFile { path: self.write(name, content), password: None }
+    }
+
+    /// Settings of a server with this certificate and nothing special.
+    pub fn server(&self, certificate: &str) -> ServerTls {
+        ServerTls {
+            certificate: self.certificate("server.pem", certificate),
+            further_certificates: Vec::new(),
+            key_files: Vec::new(),
+            ca_file: None,
+            crl_file: None,
+            require_client_certificate: false,
+            versions: BOTH,
+            ciphers: "HIGH:!ADH:@STRENGTH".to_owned(),
+            ciphersuites: None,
+            groups: KeyGroup::ALL.to_vec(),
+        }
+    }
+}
+
+/// Settings of a client with nothing special.
+pub fn client() -> ClientTls {
+    ClientTls {
+        certificate: None,
+        ca_file: None,
+        versions: BOTH,
+        ciphers: "HIGH:!ADH:@STRENGTH".to_owned(),
+        ciphersuites: None,
+        groups: vec![
+            KeyGroup::X25519,
+            KeyGroup::X25519MlKem768,
+            KeyGroup::Secp256r1,
+            KeyGroup::Secp384r1,
+        ],
+    }
+}
+
+/// The server's half of a connection.
+pub type ServerHalf = tokio_rustls::server::TlsStream<tokio::io::DuplexStream>;
+
+/// Accepts on one end of a pipe; the other end is for the client.
+pub fn accept(
+    tls: &ServerTls,
+    ask: bool,
+) -> (tokio::io::DuplexStream, tokio::task::JoinHandle<std::io::Result<ServerHalf>>) {
+    accept_with(tls, ask, &Arc::default())
+}
+
+/// The same with tickets of these secrets.
+pub fn accept_with(
+    tls: &ServerTls,
+    ask: bool,
+    secrets: &Arc<TicketSecrets>,
+) -> (tokio::io::DuplexStream, tokio::task::JoinHandle<std::io::Result<ServerHalf>>) {
+    let config = crate::acceptor::server_config(tls, ask, secrets).expect("server settings");
+    let (client, server) = tokio::io::duplex(1 << 16);
+    let accepting = tokio::spawn(async move { TlsAcceptor::from(config).accept(server).await });
+    (client, accepting)
+}

@@ -1,0 +1,5 @@
+//! Interoperability and session resumption tests.
+
+mod dane_interop;
+mod interop;
+mod resumption;

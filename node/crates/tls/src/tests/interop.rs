@@ -1,0 +1,250 @@
+//! Against `openssl s_server`: names of what was negotiated, and servers whose certificates
+//! cannot be checked.
+
+use std::io::{BufRead as _, BufReader};
+use std::net::SocketAddr;
+use std::process::{Child, Command, Stdio};
+
+use convoy_config::settings::ClientTls;
+
+use crate::connector::verify::{Check, Fault, Verdict};
+use crate::connector::{Connector, Established, HandshakeError};
+use crate::testing::{Files, client};
+
+/// A running `openssl s_server`; killed when dropped.
+pub(crate) struct Server {
+    child: Child,
+    pub(crate) address: SocketAddr,
+}
+
+impl Server {
+    pub(crate) fn start(files: &Files, options: &str) -> Self {
+        let mut child = Command::new("openssl")
+            .args("s_server -accept 127.0.0.1:0 -cert crt.pem -key key.pem -naccept 1".split(' '))
+            .args(options.split(' ').filter(|option| !option.is_empty()))
+            .current_dir(files.path(""))
+            // Its standard input stays open: at the end of it the server would leave.
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("this test needs the program openssl");
+        let mut output = BufReader::new(child.stdout.take().expect("piped")).lines();
+        let address = output
+            .by_ref()
+            .map(|line| line.expect("s_server runs"))
+            .find_map(|line| line.strip_prefix("ACCEPT ").map(ToOwned::to_owned))
+            .expect("s_server listens");
+        // What it says of each connection has to go somewhere.
+        std::thread::spawn(move || output.for_each(drop));
+        Self { child, address: address.parse().expect("an address") }
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+fn openssl(files: &Files, arguments: &str) {
+    let status = Command::new("openssl")
+        .args(arguments.split(' '))
+        .current_dir(files.path(""))
+        .stderr(Stdio::null())
+        .status()
+        .expect("this test needs the program openssl");
+    assert!(status.success(), "{arguments}");
+}
+
+/// Makes `crt.pem` and `key.pem`.
+fn certificate(files: &Files, key: &str, options: &str) {
+    openssl(files, &format!("genpkey {key} -out key.pem"));
+    let request = "req -x509 -new -key key.pem -out crt.pem -days 30 -subj /CN=mx.host.example";
+    openssl(files, &format!("{request}{options}"));
+}
+
+async fn shake(
+    files: &Files,
+    server: &str,
+    settings: &ClientTls,
+    strict: bool,
+) -> Result<Established, HandshakeError> {
+    let server = Server::start(files, server);
+    let stream = tokio::net::TcpStream::connect(server.address).await.expect("connects");
+    let connector = Connector::new(settings, None).expect("settings");
+    let check = if strict { Check::Pkix } else { Check::Record };
+    connector.connect(stream, "mx.host.example", &check).await.map(|(_, established)| established)
+}
+
+const RSA: &str = "-algorithm RSA -pkeyopt rsa_keygen_bits:2048";
+const EC: &str = "-algorithm EC -pkeyopt ec_paramgen_curve:P-256";
+
+#[tokio::test]
+async fn every_suite_is_called_what_openssl_calls_it() {
+    let files = Files::new();
+    for (row, protocol, option) in crate::suite::openssl_names::TLS12
+        .iter()
+        .map(|row| (row, "TLSv1.2", "-tls1_2 -cipher"))
+        .chain(
+            crate::suite::openssl_names::TLS13
+                .iter()
+                .map(|row| (row, "TLSv1.3", "-tls1_3 -ciphersuites")),
+        )
+    {
+        certificate(&files, if row.name.contains("ECDSA") { EC } else { RSA }, "");
+        let options = format!("{option} {}", row.name);
+        let established = shake(&files, &options, &client(), false).await.expect(row.name);
+        let expected = format!("{protocol} connected with {}-bit {}", row.bits, row.name);
+        assert_eq!(established.summary, expected);
+    }
+}
+
+#[tokio::test]
+async fn key_exchange_groups_are_named() {
+    let files = Files::new();
+    certificate(&files, EC, "");
+    for (option, expected) in [("X25519", "X25519"), ("P-256", "P-256"), ("P-384", "P-384")] {
+        let options = format!("-groups {option}");
+        let established = shake(&files, &options, &client(), false).await.expect(option);
+        assert_eq!(established.group, expected);
+    }
+}
+
+/// Connects without and with verification, trusting the server's own certificate.
+async fn check_unverifiable(files: &Files, server: &str) {
+    let mut settings = client();
+    settings.ca_file = Some(files.path("crt.pem"));
+    // Such a certificate may not even be fit to be an authority.
+    let tolerant = match Connector::new(&settings, None) {
+        Ok(_) => shake(files, server, &settings, false).await,
+        Err(_) => shake(files, server, &client(), false).await,
+    };
+    assert_eq!(tolerant.expect(server).verdict, Verdict::Untrusted, "{server}");
+    if Connector::new(&settings, None).is_ok() {
+        let error = shake(files, server, &settings, true).await.expect_err(server);
+        assert!(matches!(error, HandshakeError::Certificate(_) | HandshakeError::Alert(_)));
+    }
+}
+
+#[tokio::test]
+async fn signatures_that_cannot_be_checked_are_tolerated_only_without_verification() {
+    let files = Files::new();
+    let weak = "-cipher ALL:@SECLEVEL=0";
+    let san = " -addext subjectAltName=DNS:mx.host.example";
+    certificate(&files, "-algorithm RSA -pkeyopt rsa_keygen_bits:1024", san);
+    check_unverifiable(&files, weak).await;
+    check_unverifiable(&files, &format!("{weak} -tls1_2")).await;
+    certificate(&files, RSA, san);
+    check_unverifiable(&files, &format!("{weak} -tls1_2 -sigalgs RSA+SHA1")).await;
+}
+
+#[tokio::test]
+async fn a_certificate_of_version_one_is_tolerated_only_without_verification() {
+    let files = Files::new();
+    openssl(&files, &format!("genpkey {RSA} -out key.pem"));
+    openssl(&files, "req -new -key key.pem -out request.pem -subj /CN=mx.host.example");
+    openssl(&files, "x509 -req -in request.pem -signkey key.pem -out crt.pem -days 30");
+    check_unverifiable(&files, "").await;
+    let mut settings = client();
+    settings.ca_file = Some(files.write("ca.pem", &crate::testing::Authority::new("other").pem));
+    let error = shake(&files, "", &settings, true).await.expect_err("refused");
+    let HandshakeError::Certificate(fault) = error else { panic!("{error:?}") };
+    assert!(matches!(fault, Fault::Other(_) | Fault::SelfSigned), "{fault:?}");
+}
+
+#[tokio::test]
+async fn servers_of_another_age_are_refused_with_a_reason() {
+    let files = Files::new();
+    certificate(&files, RSA, "");
+    for server in ["-tls1_1 -cipher ALL:@SECLEVEL=0", "-tls1_2 -cipher AES256-SHA"] {
+        let error = shake(&files, server, &client(), false).await.expect_err(server);
+        assert!(matches!(error, HandshakeError::Alert(_)), "{server}: {error:?}");
+    }
+}
+
+/// Whose sessions are kept: where the server really is does not matter to the one who keeps them.
+const KEPT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 25);
+
+/// Connects so that the session is kept, and lets the server answer something: tickets of TLS 1.3
+/// come with it.
+async fn visit(server: &Server, connector: &Connector, check: &Check) -> Established {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    let stream = tokio::net::TcpStream::connect(server.address).await.expect("connects");
+    let handshake = connector.handshake("mx.host.example", Some(KEPT), check).expect("a name");
+    let offers = handshake.offered().is_some();
+    let (mut stream, established) = handshake.run(stream).await.expect("handshake");
+    assert!(offers || !established.resumed);
+    stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await.expect("asked");
+    // OpenSSL may leave without saying so.
+    let _ended = stream.read_to_end(&mut Vec::new()).await;
+    established
+}
+
+#[tokio::test]
+async fn a_resumed_session_reports_what_the_full_handshake_found() {
+    let files = Files::new();
+    certificate(&files, EC, " -addext subjectAltName=DNS:mx.host.example");
+    let mut trusting = client();
+    trusting.ca_file = Some(files.path("crt.pem"));
+    for version in ["-tls1_2", "-tls1_3"] {
+        for (settings, check, verdict) in [
+            (&client(), Check::Record, Verdict::Untrusted),
+            (&trusting, Check::Record, Verdict::Verified),
+            (&trusting, Check::Pkix, Verdict::Verified),
+        ] {
+            let server = Server::start(&files, &format!("{version} -www -naccept 4"));
+            let connector = Connector::new(settings, None).expect("settings");
+            for resumed in [false, true, true] {
+                let established = visit(&server, &connector, &check).await;
+                assert_eq!((established.resumed, established.verdict), (resumed, verdict));
+                assert!(!established.certificate.is_empty(), "{version}");
+            }
+            // Other settings know nothing of it.
+            let other = Connector::new(settings, None).expect("settings");
+            assert!(!visit(&server, &other, &check).await.resumed, "{version}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_server_that_resumes_nothing_is_judged_anew() {
+    let files = Files::new();
+    for version in ["-tls1_2", "-tls1_3"] {
+        certificate(&files, EC, " -addext subjectAltName=DNS:mx.host.example");
+        let mut settings = client();
+        settings.ca_file = Some(files.path("first.pem"));
+        std::fs::copy(files.path("crt.pem"), files.path("first.pem")).expect("copied");
+        let connector = Connector::new(&settings, None).expect("settings");
+        let first = Server::start(&files, &format!("{version} -www"));
+        assert_eq!(visit(&first, &connector, &Check::Record).await.verdict, Verdict::Verified);
+        // Another server took its place, with a certificate and ticket keys of its own.
+        certificate(&files, EC, " -addext subjectAltName=DNS:mx.host.example");
+        let second = Server::start(&files, &format!("{version} -www -naccept 2"));
+        for resumed in [false, true] {
+            let established = visit(&second, &connector, &Check::Record).await;
+            assert_eq!((established.resumed, established.verdict), (resumed, Verdict::Untrusted));
+            assert_eq!(established.fault, Some(Fault::SelfSigned), "{version}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_server_that_fails_when_a_session_is_offered_is_offered_none_again() {
+    let files = Files::new();
+    certificate(&files, EC, "");
+    let server = Server::start(&files, "-www -naccept 3");
+    let connector = Connector::new(&client(), None).expect("settings");
+    assert!(!visit(&server, &connector, &Check::Record).await.resumed);
+    let (pipe, other_end) = tokio::io::duplex(1 << 16);
+    drop(other_end);
+    let handshake = connector.handshake("mx.host.example", Some(KEPT), &Check::Record);
+    let handshake = handshake.expect("a name");
+    let offered = handshake.offered().expect("a session");
+    assert!(handshake.run(pipe).await.is_err());
+    offered.failed();
+    for _ in 0..2 {
+        assert!(!visit(&server, &connector, &Check::Record).await.resumed);
+    }
+}

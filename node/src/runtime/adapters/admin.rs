@@ -1,0 +1,381 @@
+//! What administration asks, answered by the owners.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use convoy_accounting::{FoundRow, PostFigures, RotateError};
+use convoy_admin::Ports;
+use convoy_admin::node::window::Tally;
+use convoy_admin::ports::{
+    AccountingPort, AcctFigures, AcctRows, CheckSource, ConnectionFigures, IngressPort,
+    NodeFigures, Refusal, RunState, RuntimePort,
+};
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, MessageId};
+use convoy_cluster::egress;
+use convoy_config as config;
+use convoy_config::model::domain_keys::DomainKey;
+use convoy_config::settings::{Rate, SourceHost};
+use convoy_config::{Config, InForce};
+use convoy_message::TlsTally;
+use convoy_proto::admin as proto;
+use convoy_state::api::{Inbox as _, Meta};
+use convoy_state::model::{OutboxPosition, Pressure};
+use convoy_store as queue;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+
+use super::webhooks;
+use crate::runtime::cluster::reconciler;
+use crate::runtime::components::Parts;
+use crate::runtime::config::check::{self, Shared};
+use crate::runtime::config::{reload, versions};
+
+/// The ports of a node.
+pub(crate) fn of(parts: &Arc<Parts>) -> Ports {
+    Ports {
+        queue: parts.queue.clone(),
+        ingress: Arc::new(Ingress(Arc::clone(parts))),
+        examine: parts.queue.clone(),
+        cluster: Arc::new(super::cluster::Port(Arc::clone(parts))),
+        delivery: Arc::new(super::delivery::Port(Arc::clone(parts))),
+        accounting: Arc::new(Accounts(Arc::clone(parts))),
+        runtime: Arc::new(Runtime(Arc::clone(parts))),
+        certificates: Arc::new(crate::runtime::config::certificates::Port(Arc::clone(parts))),
+        founding: Arc::new(crate::runtime::cluster::bootstrap::Port(Arc::clone(parts))),
+        tls: Arc::new(crate::runtime::cluster::tls_policies::Port(Arc::clone(&parts.encryption))),
+        dns: parts.names.clone(),
+        monitor: Arc::default(),
+        meta: parts.queue.clone(),
+        peers: Arc::clone(&parts.peers),
+    }
+}
+
+struct Ingress(Arc<Parts>);
+
+impl IngressPort for Ingress {
+    fn accepted(&self) -> Tally {
+        let figures = self.0.ingress.counters().figures();
+        Tally { recipients: figures.recipients, messages: figures.messages, bytes: figures.bytes }
+    }
+
+    fn connections(&self) -> ConnectionFigures {
+        let figures = self.0.ingress.counters().figures();
+        ConnectionFigures { current: figures.connections, top: figures.top_connections }
+    }
+
+    fn tls_since_start(&self) -> TlsTally {
+        self.0.ingress.counters().tls()
+    }
+
+    fn reset_top(&self) {
+        self.0.ingress.counters().reset_top();
+    }
+}
+
+struct Accounts(Arc<Parts>);
+
+impl AccountingPort for Accounts {
+    fn rotate(&self, file: Option<String>) -> BoxFuture<'_, Result<u64, Refusal>> {
+        async move {
+            match self.0.accounting.rotate(file.as_deref()).await {
+                Ok(files) => Ok(files.len() as u64),
+                Err(RotateError::Unknown(text)) => Err(Refusal::Refused(text)),
+                Err(RotateError::Unavailable(text)) => Err(Refusal::Unavailable(text)),
+            }
+        }
+        .boxed()
+    }
+
+    fn figures(&self) -> BoxFuture<'_, AcctFigures> {
+        async move {
+            let status = self.0.accounting.status().await;
+            let (error, mut posts) = (status.error.unwrap_or_default(), status.posts);
+            let config = self.0.config.load();
+            let files = status.files.into_iter().map(|file| proto::AcctFile {
+                webhook: posts.remove(&file.target).and_then(|p| webhook(&config, &file.target, p)),
+                target: file.target,
+                directory: file.directory.display().to_string(),
+                current: file.current.map(|p| p.display().to_string()).unwrap_or_default(),
+                rows: file.rows,
+                bytes: file.length_bytes,
+                last_written_ms: file.last_row_at.map_or(0, Timestamp::as_millis),
+                last_error: error.clone(),
+            });
+            let files = files.collect();
+            let meta: &dyn Meta = &*self.0.queue;
+            let (me, collector) = (meta.me(), meta.leader(GroupId::ACCOUNTING));
+            let placed = meta.cluster().borrow().placement.get(&GroupId::ACCOUNTING).cloned();
+            let here = proto::AcctReplica {
+                node: me.0,
+                collector: collector == Some(me),
+                keeps: placed.is_none_or(|placed| {
+                    placed.voters.iter().chain(&placed.learners).any(|node| *node == me)
+                }),
+                applied: status.applied,
+                applied_ms: status.applied_at.map_or(0, Timestamp::as_millis),
+                lag_entries: None,
+                files,
+                waiting_rows: status.waiting_rows as u64,
+                error,
+            };
+            AcctFigures { collector, here }
+        }
+        .boxed()
+    }
+
+    fn find(&self, id: MessageId) -> BoxFuture<'_, AcctRows> {
+        async move {
+            let found = self.0.accounting.find(id).await;
+            let row = |FoundRow { kind, logged, rcpt, status, diag, mta, file }| proto::AcctRow {
+                kind,
+                logged,
+                rcpt,
+                status,
+                diag,
+                mta,
+                file,
+            };
+            let rows = found.rows.into_iter().map(row).collect();
+            AcctRows { rows, cut: found.cut, unnamed: found.unnamed }
+        }
+        .boxed()
+    }
+
+    fn marks(&self) -> BTreeMap<GroupId, OutboxPosition> {
+        self.0.accounting.marks()
+    }
+}
+
+/// How posting the records of the file that is configured as `path` goes.
+fn webhook(config: &Config, path: &str, posts: PostFigures) -> Option<proto::AcctWebhook> {
+    let (failing_at, error) = posts.failing.unwrap_or_default();
+    Some(proto::AcctWebhook {
+        url: webhooks::find(config, path)?.endpoint.url.to_string(),
+        waiting: posts.waiting,
+        posted: posts.posted,
+        posted_ms: posts.posted_at.map_or(0, Timestamp::as_millis),
+        failing_ms: failing_at.as_millis(),
+        error,
+    })
+}
+
+fn tunnels(figures: &egress::Figures) -> proto::Tunnels {
+    proto::Tunnels {
+        open: figures.open as u64,
+        opened: figures.opened,
+        refused: figures.refused,
+        bytes_to_servers: figures.bytes_out,
+        bytes_from_servers: figures.bytes_in,
+        through_open: figures.through_open as u64,
+        through_opened: figures.through_opened,
+        through_failed: figures.through_failed,
+    }
+}
+
+struct Runtime(Arc<Parts>);
+
+impl RuntimePort for Runtime {
+    fn figures(&self) -> NodeFigures {
+        let parts = &self.0;
+        let config = parts.config.load();
+        let is_low = parts.ingress.is_low_on_memory();
+        let pressure = if is_low { Pressure::LowMemory } else { parts.queue.pressure() };
+        let node = parts.queue.me();
+        // Where the store is: another `spool` takes effect at the next start.
+        let space = queue::space(&parts.started_with.server.spool).unwrap_or_default();
+        let memory = parts.ingress.memory();
+        let groups = parts.queue.groups().into_iter().map(|(group, term)| proto::Partition {
+            name: group.to_string(),
+            led: term.is_some(),
+            term: term.unwrap_or_default(),
+            leader: if term.is_some() { node.0 } else { 0 },
+        });
+        let figures = NodeFigures {
+            node,
+            host_name: config.server.host_name.clone(),
+            most_inbound: config.server.total_max_smtp_in,
+            most_outbound: config.server.total_max_smtp_out,
+            started: parts.started,
+            state: parts.state(),
+            free_bytes: space.free_bytes,
+            size_bytes: space.size_bytes,
+            memory_bytes: memory.used_bytes,
+            most_memory_bytes: memory.total_bytes,
+            pressure,
+            partitions: groups.collect(),
+            tunnels: tunnels(&parts.tunnels.figures()),
+            refusing: None,
+            damage: parts.queue.damage().records(),
+        };
+        NodeFigures { refusing: super::health::refusing(parts, &figures), ..figures }
+    }
+
+    fn config(&self) -> Arc<Config> {
+        self.0.config.load_full()
+    }
+
+    fn settings(&self, domain: &str, vmta: &str) -> Result<proto::SettingsReply, Refusal> {
+        let config = self.0.config.load();
+        let known = config.vmtas.contains_key(vmta) || config.pools.contains_key(vmta);
+        if !known {
+            return Err(Refusal::Refused(format!("there is no virtual MTA {vmta}")));
+        }
+        let shown = |settings: Vec<(String, String, Option<config::Position>)>| {
+            let setting = |(name, value, position): (String, String, Option<config::Position>)| {
+                let origin = position.as_ref().map_or_else(|| "default".to_owned(), place);
+                proto::Setting { name, value, origin }
+            };
+            settings.into_iter().map(setting).collect()
+        };
+        Ok(proto::SettingsReply {
+            vmta: vmta_settings(&config, domain, vmta),
+            queue: shown(config.show_settings(domain, vmta)),
+            name: format!("{domain}/{vmta}"),
+        })
+    }
+
+    fn reload(&self) -> BoxFuture<'_, Result<Vec<proto::Diagnostic>, Refusal>> {
+        reload::reload(&self.0).boxed()
+    }
+
+    fn check(&self, source: CheckSource) -> BoxFuture<'_, Result<Vec<proto::Diagnostic>, Refusal>> {
+        let running = self.0.path.clone();
+        async move {
+            let shared = versions::active(&*self.0.queue)?;
+            let checked = reload::read(move || match source {
+                CheckSource::Running => check::read(&running, shared.as_ref()),
+                CheckSource::File(path) => check::read(&path, shared.as_ref()),
+                CheckSource::Text(text) => check::read_text(&text, shared.as_ref()),
+            })
+            .await?;
+            Ok(checked.diagnostics.iter().map(reload::to_proto).collect())
+        }
+        .boxed()
+    }
+
+    fn verify(
+        &self,
+        bundle: config::Bundle,
+    ) -> BoxFuture<'_, Result<Vec<proto::Diagnostic>, Refusal>> {
+        let path = self.0.path.clone();
+        async move {
+            let shared = Shared { bundle, version: None };
+            let checked = reload::read(move || check::read(&path, Some(&shared))).await?;
+            Ok(checked.diagnostics.iter().map(reload::to_proto).collect())
+        }
+        .boxed()
+    }
+
+    fn in_force(&self) -> watch::Receiver<InForce> {
+        self.0.in_force.subscribe()
+    }
+
+    fn rotate_log(&self) -> BoxFuture<'_, Result<(), Refusal>> {
+        async move { self.0.log.rotate().await.map_err(|error| Refusal::Failed(error.to_string())) }
+            .boxed()
+    }
+
+    fn drain(&self) -> BoxFuture<'_, Result<proto::DrainReply, Refusal>> {
+        async move {
+            let parts = &self.0;
+            parts.set_state(RunState::Draining);
+            parts.ingress.decline(true);
+            reconciler::describe_now(parts);
+            let left = reconciler::hand_over(&parts.steward).await;
+            let (handed_over, kept) = (left.handed.len() as u64, left.kept.len() as u64);
+            Ok(proto::DrainReply { handed_over, kept })
+        }
+        .boxed()
+    }
+
+    fn undrain(&self) {
+        self.0.undrain();
+        reconciler::decline_or_not(&self.0);
+        reconciler::describe_now(&self.0);
+    }
+}
+
+/// `FILE:LINE`.
+fn place(at: &config::Position) -> String {
+    format!("{}:{}", at.file().display(), at.line())
+}
+
+/// What is in force for a virtual MTA itself. Keys that sign its mail may be thousands: they are for who
+/// asks about no single domain.
+fn vmta_settings(config: &Config, domain: &str, vmta: &str) -> Vec<proto::Setting> {
+    let Some(vmta) = config.vmtas.get(vmta) else { return Vec::new() };
+    let setting = |name: &str, value: String| proto::Setting {
+        name: name.to_owned(),
+        value: if value.is_empty() { "\"\"".to_owned() } else { value },
+        origin: String::new(),
+    };
+    let hosts = vmta.source_hosts.iter().map(|SourceHost { address, host_name, way }| {
+        let name = host_name.as_ref().map(|name| format!(" {name}")).unwrap_or_default();
+        let by = way.as_ref().map(|way| format!(" by proxy {}", way.server)).unwrap_or_default();
+        format!("{address}{name}{by}")
+    });
+    let mut settings = vec![
+        setting("cold-virtual-mta", vmta.cold.join(", ")),
+        setting("host-name", vmta.host_name.clone().unwrap_or_default()),
+        setting(
+            "max-smtp-out",
+            vmta.max_smtp_out.map_or_else(|| "unlimited".to_owned(), |n| n.to_string()),
+        ),
+        setting(
+            "max-smtp-data-volume-rate",
+            vmta.max_smtp_data_volume_rate.map_or_else(|| "unlimited".to_owned(), rate),
+        ),
+        setting(
+            "max-smtp-msg-rate",
+            vmta.max_smtp_msg_rate.map_or_else(|| "unlimited".to_owned(), rate),
+        ),
+        setting("rewrite-list", vmta.rewrite_list.clone().unwrap_or_default()),
+        setting("smtp-source-host", hosts.collect::<Vec<_>>().join(", ")),
+    ];
+    if domain == "*" {
+        let key = |key: &DomainKey| {
+            let DomainKey { selector, domains, file, position } = key;
+            let value = format!("{selector}, {domains}, {}", file.path.display());
+            proto::Setting { origin: place(position), ..setting("domain-key", value) }
+        };
+        settings.extend(config.domain_keys.of(&vmta.name).map(key));
+    }
+    settings
+}
+
+/// As it could stand in a configuration.
+fn rate(rate: Rate) -> String {
+    format!("{}/{}s", rate.events, rate.period.as_secs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_virtual_mta_is_shown_with_its_addresses_and_keys() {
+        let text = "domain-key g,*,/k/g\n<virtual-mta v>\n smtp-source-host 10.0.0.1 a.example\n \
+                    smtp-source-host 10.0.0.2 b.example\n domain-key own, shop.example, /k/own\n\
+                    </virtual-mta>\n<virtual-mta-pool p>\n virtual-mta v\n \
+                    domain-key pool,$brands,/k/pool\n</virtual-mta-pool>\n\
+                    domain-macro brands a.example, b.example\n";
+        let config = Config::from_text(text).unwrap();
+        let shown = |domain: &str, name: &str| -> Vec<String> {
+            let settings = vmta_settings(&config, domain, "v").into_iter();
+            let of_name = settings.filter(|setting| setting.name == name);
+            of_name.map(|setting| format!("{} {}", setting.value, setting.origin)).collect()
+        };
+        assert_eq!(shown("*", "smtp-source-host"), ["10.0.0.1 a.example, 10.0.0.2 b.example "]);
+        assert_eq!(
+            shown("*", "domain-key"),
+            [
+                "own, shop.example, /k/own config:5",
+                "pool, $brands, /k/pool config:9",
+                "g, *, /k/g config:1"
+            ]
+        );
+        assert!(shown("x.example", "domain-key").is_empty());
+    }
+}

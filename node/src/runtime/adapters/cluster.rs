@@ -1,0 +1,118 @@
+//! What administration asks of the cluster, answered by the queue.
+
+use std::sync::Arc;
+
+use convoy_admin::ports::{ClusterPort, Refusal};
+use convoy_base::id::{GroupId, NodeId};
+use convoy_state::api::{Groups as _, Meta as _};
+use convoy_state::meta::model::{Change, Changed, Cluster, ReplicationFactor, Standing};
+use convoy_state::model::GroupFigures;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use tonic::transport::Channel;
+
+use crate::runtime::cluster::bootstrap::{seen, unavailable};
+use crate::runtime::components::Parts;
+
+/// The cluster, as administration sees it.
+pub(crate) struct Port(pub(crate) Arc<Parts>);
+
+impl ClusterPort for Port {
+    fn me(&self) -> NodeId {
+        self.0.queue.me()
+    }
+
+    fn cluster(&self) -> Arc<Cluster> {
+        Arc::clone(&self.0.queue.cluster().borrow())
+    }
+
+    fn others(&self) -> Vec<(NodeId, Result<Channel, String>)> {
+        let (me, cluster) = (self.me(), self.cluster());
+        let others = cluster.members.keys().filter(|node| **node != me);
+        let peers = self.0.queue.peers();
+        others.map(|node| (*node, peers.channel(*node))).collect()
+    }
+
+    fn groups(&self) -> Vec<GroupFigures> {
+        self.0.queue.figures()
+    }
+
+    fn transfer(&self, group: GroupId, node: NodeId) -> BoxFuture<'_, Result<(), Refusal>> {
+        async move {
+            let handed = self.0.steward.hand_over(group, node).await;
+            handed.map_err(|kept| Refusal::Unavailable(kept.to_string()))
+        }
+        .boxed()
+    }
+
+    fn set_standing(&self, node: NodeId, standing: Standing) -> BoxFuture<'_, Result<(), Refusal>> {
+        async move {
+            match self.0.queue.change(Change::set_standing(node, standing)).await {
+                Ok(Changed::Done | Changed::Number(_)) => {
+                    let is_so = |cluster: &Cluster| {
+                        cluster.members.get(&node).is_none_or(|member| member.standing == standing)
+                    };
+                    seen(&self.0.queue, is_so).await;
+                    Ok(())
+                }
+                Ok(Changed::Refused) => Err(Refusal::Refused(format!(
+                    "{node} cannot be set so: it is being removed already, or nobody would be left \
+                     to take its replicas"
+                ))),
+                Err(error) => Err(unavailable(error)),
+            }
+        }
+        .boxed()
+    }
+
+    fn raise_level(&self, level: u32) -> BoxFuture<'_, Result<(), Refusal>> {
+        async move {
+            match self.0.queue.change(Change::raise_level(level)).await {
+                Ok(Changed::Done | Changed::Number(_)) => Ok(()),
+                Ok(Changed::Refused) => Err(Refusal::Unavailable(format!(
+                    "level {level} is reached already, or a member has gone back to a program that \
+                     is too old: ask again"
+                ))),
+                Err(error) => Err(unavailable(error)),
+            }
+        }
+        .boxed()
+    }
+
+    fn zone(&self) -> Option<String> {
+        self.0.config.load().server.cluster_zone.clone()
+    }
+
+    fn set_replication_factor(&self, to: ReplicationFactor) -> BoxFuture<'_, Result<(), Refusal>> {
+        async move {
+            let changed = self.0.queue.change(Change::set_replication_factor(to)).await;
+            if changed.map_err(unavailable)? == Changed::Refused {
+                let text = "the cluster's level does not allow it: see mtactl cluster upgrade";
+                return Err(Refusal::Refused(text.to_owned()));
+            }
+            seen(&self.0.queue, |cluster| cluster.replication_factor == to).await;
+            Ok(())
+        }
+        .boxed()
+    }
+
+    fn balance(&self) -> BoxFuture<'_, Result<u64, Refusal>> {
+        async move {
+            let (me, cluster) = (self.me(), self.cluster());
+            let mut moved = 0;
+            for led in self.groups().into_iter().filter(|one| one.leader == Some(me)) {
+                let placed = cluster.placement.get(&led.group);
+                let Some(preferred) = placed.and_then(|placed| placed.voters.first()) else {
+                    continue;
+                };
+                // One that cannot take over now gets its group later, by itself.
+                if *preferred != me && self.0.steward.hand_over(led.group, *preferred).await.is_ok()
+                {
+                    moved += 1;
+                }
+            }
+            Ok(moved)
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,167 @@
+//! What administration asks of delivery.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_admin::node::window::Tally;
+use convoy_admin::ports::{ConnectionFigures, DeliveryPort, LimitFigures, Refusal, Visit};
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{Locator, NodeId, QueueName};
+use convoy_cluster::limits::{Sight as LimitSight, State};
+use convoy_delivery as delivery;
+use convoy_delivery::Sight;
+use convoy_dns::mx_route::Candidate;
+use convoy_message::{Attempts, Outcomes, TlsLately, TlsTally};
+use convoy_proto::admin as proto;
+use convoy_state::activity::Activity;
+use convoy_state::meta::model::BrokenHost;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use tokio::sync::mpsc;
+
+use crate::runtime::components::Parts;
+
+/// What was learned of a host and is not yet handed on.
+const STEPS_MAX: usize = 64;
+
+/// Who administers waits no longer than this for the exchangers of a domain.
+const EXCHANGERS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Delivery, as administration sees it.
+pub(crate) struct Port(pub(crate) Arc<Parts>);
+
+impl DeliveryPort for Port {
+    fn delivered(&self) -> Tally {
+        let (recipients, messages, bytes) = self.0.delivery.counters().delivered();
+        Tally { recipients, messages, bytes }
+    }
+
+    fn attempts(&self) -> Attempts {
+        self.0.delivery.counters().attempts()
+    }
+
+    fn lately(&self) -> Vec<(QueueName, Outcomes)> {
+        self.0.delivery.counters().lately()
+    }
+
+    fn connections(&self) -> ConnectionFigures {
+        let counters = self.0.delivery.counters();
+        ConnectionFigures { current: counters.connections(), top: counters.connections_top() }
+    }
+
+    fn reset_top(&self) {
+        self.0.delivery.counters().reset_top();
+    }
+
+    fn activity(&self) -> HashMap<QueueName, Activity> {
+        self.0.delivery.activity()
+    }
+
+    fn is_on_hold(&self, queue: &QueueName) -> bool {
+        self.0.delivery.is_on_hold(queue)
+    }
+
+    fn trace(&self, queue: QueueName) -> Result<mpsc::Receiver<(Timestamp, String)>, Refusal> {
+        let too_many = || Refusal::Unavailable("too many traces are waiting already".to_owned());
+        self.0.delivery.trace(queue).ok_or_else(too_many)
+    }
+
+    fn visit(&self, visit: Visit) -> mpsc::Receiver<proto::ResolveStep> {
+        let Visit { queue, host, address, domain, connect, use_dane, use_mta_sts } = visit;
+        let candidate = Candidate { host, address, preference: 0, domain };
+        let visit = delivery::Visit { queue, candidate, connect, use_dane, use_mta_sts };
+        let (steps, receiver) = mpsc::channel(STEPS_MAX);
+        let mut seen = self.0.delivery.visit(visit);
+        self.0.runtime.spawn(async move {
+            while let Some(sight) = seen.recv().await {
+                if steps.send(step(sight)).await.is_err() {
+                    return;
+                }
+            }
+        });
+        receiver
+    }
+
+    fn tls(&self) -> TlsLately {
+        self.0.delivery.tls_lately()
+    }
+
+    fn tls_since_start(&self) -> TlsTally {
+        self.0.delivery.tls_since_start()
+    }
+
+    fn signatures(&self) -> (u64, u64) {
+        self.0.delivery.signatures()
+    }
+
+    fn broken_tls(&self) -> Vec<BrokenHost> {
+        self.0.delivery.broken_tls()
+    }
+
+    fn forget_broken_tls<'a>(&'a self, word: &'a str) -> BoxFuture<'a, u64> {
+        self.0.delivery.forget_broken_tls(word).boxed()
+    }
+
+    fn limits(&self) -> Vec<LimitFigures> {
+        self.0.limits.sights().into_iter().map(limit).collect()
+    }
+
+    fn home(&self, queue: QueueName) -> BoxFuture<'_, QueueName> {
+        async move {
+            let config = self.0.config.load_full();
+            let QueueName { domain, vmta } = queue;
+            let exchangers = &self.0.names.exchangers;
+            let finding = exchangers.home(&config, &domain, &vmta);
+            let domain = match tokio::time::timeout(EXCHANGERS_TIMEOUT, finding).await {
+                Ok(Ok(home)) => home,
+                Ok(Err(_)) | Err(_) => exchangers.queue_domain(&config, &domain, &vmta),
+            };
+            QueueName { domain, vmta }
+        }
+        .boxed()
+    }
+
+    fn reroute(&self, messages: Vec<(Locator, Vec<u16>)>, to: Vec<String>) -> BoxFuture<'_, u64> {
+        async move { self.0.delivery.reroute(messages, &to).await }.boxed()
+    }
+
+    fn wake(&self, queue: QueueName) {
+        self.0.delivery.wake(queue);
+    }
+}
+
+fn step(sight: Sight) -> proto::ResolveStep {
+    let (kind, text) = match sight {
+        Sight::Fact(text) => (proto::StepKind::Fact, text),
+        Sight::Problem(text) => (proto::StepKind::Problem, text),
+        Sight::Sent(text) => (proto::StepKind::Sent, text),
+        Sight::Received(text) => (proto::StepKind::Received, text),
+    };
+    proto::ResolveStep { kind: kind.into(), text }
+}
+
+/// The name of a limit is a directive, a queue and perhaps a source address.
+fn limit((sight, coordinator): (LimitSight, Option<NodeId>)) -> LimitFigures {
+    let mut words = sight.key.as_str().split(' ').map(str::to_owned);
+    let name = words.next().unwrap_or_default();
+    let Ok(queue) = words.next().unwrap_or_default().parse::<QueueName>();
+    LimitFigures {
+        name,
+        queue,
+        source: words.next().unwrap_or_default(),
+        limit: sight.limit,
+        period: sight.period,
+        granted: sight.granted,
+        used: sight.used,
+        wait: sight.wait,
+        coordinator,
+        state: match sight.state {
+            State::Alone => proto::LimitState::Alone,
+            State::Granted => proto::LimitState::Granted,
+            State::Learning => proto::LimitState::Learning,
+            State::SafeShare => proto::LimitState::SafeShare,
+            State::Nothing => proto::LimitState::Nothing,
+        },
+    }
+}

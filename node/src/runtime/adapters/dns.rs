@@ -1,0 +1,64 @@
+//! Name resolution as administration sees it: the usual resolver, and one cache to clear for all.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result};
+use convoy_config::settings::Server;
+use convoy_dns::dnssec::Validate;
+use convoy_dns::hickory::SystemResolver;
+use convoy_dns::mx_cache::Exchangers;
+use convoy_dns::{DnsError, Mx, Resolve};
+use futures_util::future::BoxFuture;
+
+/// The usual resolver, with all behind it that remember what names stand for.
+pub(crate) struct Names {
+    pub(crate) usual: Arc<dyn Resolve>,
+    pub(crate) validating: Arc<dyn Validate>,
+    pub(crate) exchangers: Arc<Exchangers>,
+}
+
+impl Names {
+    /// As configured; and the task that looks up exchangers. To be called within the multi-thread
+    /// runtime.
+    pub(crate) fn new(server: &Server) -> Result<(Self, impl Future<Output = ()> + use<>)> {
+        let (servers, udp_bytes) = (&server.name_servers, server.edns_udp_bytes);
+        let usual = SystemResolver::new(servers, udp_bytes);
+        let usual: Arc<dyn Resolve> = Arc::new(usual.context("cannot set up name resolution")?);
+        let anchors = server.dnssec_trust_anchors.as_deref();
+        let validating = SystemResolver::validating(servers, udp_bytes, anchors);
+        let validating = Arc::new(validating.context("cannot set up DNSSEC")?);
+        let (exchangers, looking) = Exchangers::new(Arc::clone(&usual));
+        Ok((Self { usual, validating, exchangers }, looking))
+    }
+}
+
+impl Resolve for Names {
+    fn mx(&self, domain: String) -> BoxFuture<'_, Result<Vec<Mx>, DnsError>> {
+        self.usual.mx(domain)
+    }
+
+    fn addresses(&self, host: String) -> BoxFuture<'_, Result<Vec<IpAddr>, DnsError>> {
+        self.usual.addresses(host)
+    }
+
+    fn names(&self, address: IpAddr) -> BoxFuture<'_, Result<Vec<String>, DnsError>> {
+        self.usual.names(address)
+    }
+
+    fn texts(&self, name: String) -> BoxFuture<'_, Result<Vec<String>, DnsError>> {
+        self.usual.texts(name)
+    }
+
+    fn clear_cache(&self) {
+        self.usual.clear_cache();
+        self.validating.clear_cache();
+        self.exchangers.clear();
+    }
+
+    fn forget(&self, name: &str) {
+        self.usual.forget(name);
+        self.validating.forget(name);
+        self.exchangers.forget(name);
+    }
+}

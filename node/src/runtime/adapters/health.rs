@@ -1,0 +1,102 @@
+//! What probes ask, answered by the owners; and word to the service manager.
+
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result};
+use convoy_admin::Ports;
+use convoy_admin::node::health::{self, Unready};
+use convoy_admin::node::probes::Probes;
+use convoy_admin::ports::{CertificateFigures, HealthPort, Leadership, NodeFigures};
+use convoy_state::api::{Groups, Meta as _, Work as _};
+use convoy_state::meta::model::Standing;
+use convoy_state::model::GroupFigures;
+use sd_notify::NotifyState;
+use tracing::warn;
+
+use crate::runtime::components::Parts;
+
+/// The node, as probes see it.
+struct Health(Arc<Parts>);
+
+/// Opens `health-listener`, if there is one.
+pub(crate) async fn start_probes(parts: &Arc<Parts>, asked: &Arc<Ports>) -> Result<Option<Probes>> {
+    let Some(address) = parts.config.load().server.health_listener else { return Ok(None) };
+    let (asked, health) = (Arc::clone(asked), Arc::new(Health(Arc::clone(parts))));
+    let started = parts.runtime.spawn(async move { Probes::start(address, asked, health).await });
+    let probes = started.await.context("the runtime ended")?;
+    Ok(Some(probes.with_context(|| format!("health-listener {address}"))?))
+}
+
+/// Why the node takes no mail now.
+pub(crate) fn refusing(parts: &Arc<Parts>, figures: &NodeFigures) -> Option<Unready> {
+    let health = Health(Arc::clone(parts));
+    let refusing = health::ready(figures, &health.groups(), health.leaving()).err();
+    refusing.or_else(|| (!parts.ingress.is_serving()).then_some(Unready::CatchingUp))
+}
+
+/// Does this node know a leader of any partition?
+pub(crate) fn has_leader(parts: &Arc<Parts>) -> bool {
+    health::has_leader(&Health(Arc::clone(parts)).groups())
+}
+
+impl HealthPort for Health {
+    fn groups(&self) -> Vec<Leadership> {
+        let queue = &self.0.queue;
+        let (me, led) = (queue.me(), queue.groups());
+        let term = |group| led.iter().find(|(led, _)| *led == group).and_then(|(_, term)| *term);
+        let leadership = |figures: GroupFigures| {
+            let group = figures.group;
+            let is_here = figures.voters.contains(&me) || figures.learners.contains(&me);
+            let leader = match term(group) {
+                // Without a quorum it can store nothing, and does not know who else leads.
+                Some(term) => queue.may_send(group, term).then_some(me),
+                // Raft knows the last leader until there is a new one, and there may be none.
+                None if is_here => {
+                    figures.leader.filter(|leader| figures.hears(*leader, GroupFigures::SILENCE))
+                }
+                None => queue.leader(group),
+            };
+            let led = term(group).is_some();
+            let spare = if led { figures.spare(me, GroupFigures::SILENCE) } else { None };
+            (is_here || leader.is_some()).then_some(Leadership { group, leader, led, spare })
+        };
+        Groups::figures(&**queue).into_iter().filter_map(leadership).collect()
+    }
+
+    fn leaving(&self) -> bool {
+        let cluster = self.0.queue.cluster();
+        let cluster = cluster.borrow();
+        cluster
+            .members
+            .get(&self.0.queue.me())
+            .is_some_and(|member| member.standing != Standing::Active)
+    }
+
+    fn certificates(&self) -> Vec<CertificateFigures> {
+        let inbound = self.0.ingress.certificates();
+        let inbound = inbound.into_iter().flat_map(|(place, shown)| {
+            let name = move |n: usize| match n {
+                0 => place.clone(),
+                n => format!("{place} {}", n + 1),
+            };
+            shown.into_iter().enumerate().map(move |(n, facts)| (name(n), facts.until()))
+        });
+        let cluster = self.0.credentials.loaded().map(|own| own.validity.until);
+        inbound
+            .chain(self.0.certificates.ends())
+            .chain(cluster.map(|until| ("cluster".to_owned(), until)))
+            .map(|(name, expires_at)| CertificateFigures { name, expires_at })
+            .collect()
+    }
+
+    fn marked_unknown(&self) -> u64 {
+        self.0.queue.marked_unknown()
+    }
+}
+
+/// Tells systemd, where it started this program with `Type=notify`; nothing elsewhere.
+pub(crate) fn tell(state: NotifyState<'_>) {
+    if let Err(error) = sd_notify::notify(&[state]) {
+        warn!("the service manager cannot be told: {error}");
+    }
+}

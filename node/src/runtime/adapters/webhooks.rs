@@ -1,0 +1,62 @@
+//! How accounting reaches web servers: what the configuration in force says of the file.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use convoy_accounting::{Answer, Batch, WebServers};
+use convoy_base::clock::monotonic;
+use convoy_config::Config;
+use convoy_config::settings::{AcctTarget, Webhook};
+use convoy_http::post::{Post, Posting, Reply};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use tracing::info;
+
+/// Most characters of an answer's text in the log.
+const TEXT_SHOWN: usize = 300;
+
+/// The way to the web servers that the configuration names.
+pub(crate) struct ToWebServers {
+    pub(crate) config: Arc<ArcSwap<Config>>,
+    pub(crate) posting: Posting,
+}
+
+/// The webhook of the accounting file that is configured as `path`.
+pub(crate) fn find<'a>(config: &'a Config, path: &str) -> Option<&'a Webhook> {
+    let is_it = |target: &AcctTarget| match target {
+        AcctTarget::File(known) => known.to_string_lossy() == path,
+        AcctTarget::Pipe(_) => false,
+    };
+    config.acct_files.iter().find(|file| is_it(&file.target))?.webhook.as_ref()
+}
+
+impl WebServers for ToWebServers {
+    fn post<'a>(&'a self, path: &'a str, batch: Batch) -> BoxFuture<'a, Result<Answer, String>> {
+        async move {
+            let config = self.config.load_full();
+            let to = find(&config, path).ok_or_else(|| format!("{path} is no webhook any more"))?;
+            let Batch { name, key, media_type, body } = batch;
+            let (began, length_bytes) = (monotonic(), body.len());
+            let posted = self.posting.post(&to.endpoint, Post { media_type, key, body }).await;
+            let reply = posted.map_err(|why| format!("{}: {why}", to.endpoint.url))?;
+            let text = said(to, &reply);
+            if to.log_verbose && (200..300).contains(&reply.status) {
+                let ms = began.elapsed().as_millis();
+                info!("Posted {name}, {length_bytes} bytes, in {ms} ms: {text}");
+            }
+            Ok(Answer { status: reply.status, text, retry_after: reply.retry_after })
+        }
+        .boxed()
+    }
+}
+
+/// The answer as a phrase; with its text where more is to be logged.
+fn said(to: &Webhook, reply: &Reply) -> String {
+    let text: String = reply.text.trim().chars().take(TEXT_SHOWN).collect();
+    let url = &to.endpoint.url;
+    if to.log_verbose && !text.is_empty() {
+        format!("{url}: {}: {text:?}", reply.phrase)
+    } else {
+        format!("{url}: {}", reply.phrase)
+    }
+}

@@ -1,0 +1,10 @@
+//! The wiring of cluster features: bootstrap, join, reconciler and state shared between nodes.
+
+pub(crate) mod bootstrap;
+pub(crate) mod dedup;
+pub(crate) mod force_new_cluster;
+pub(crate) mod in_doubt;
+pub(crate) mod join;
+pub(crate) mod reconciler;
+pub(crate) mod shared_tls;
+pub(crate) mod tls_policies;

@@ -1,0 +1,122 @@
+//! Submissions that clients may repeat at another node: told to the others, and heard from them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::id::{MessageId, NodeId};
+use convoy_ingress::{Ingress, Others, Told, ToldFate};
+use convoy_proto::repeats as proto;
+use convoy_proto::repeats::repeats_client::RepeatsClient;
+use convoy_proto::repeats::repeats_server::{Repeats, RepeatsServer};
+use convoy_state::api::{Meta, Peers};
+use futures_util::future::join_all;
+use tokio::sync::mpsc;
+use tonic::{Request, Response, Status};
+
+/// What waits to be told; more than that is lost.
+const WAITING: usize = 4096;
+/// What is told in one call.
+const AT_ONCE: usize = 256;
+/// A node that does not answer within this time does not hear of it.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+/// The way to the other nodes.
+pub(crate) struct Teller(mpsc::Sender<Told>);
+
+impl Others for Teller {
+    fn tell(&self, told: Told) {
+        // A node that is so busy may do without.
+        let _ = self.0.try_send(told);
+    }
+}
+
+/// The way, and what waits on it for [`run`].
+pub(crate) fn teller() -> (Arc<Teller>, mpsc::Receiver<Told>) {
+    let (tell, waiting) = mpsc::channel(WAITING);
+    (Arc::new(Teller(tell)), waiting)
+}
+
+/// Tells the other members, until the task is aborted.
+pub(crate) async fn run(
+    mut waiting: mpsc::Receiver<Told>,
+    meta: Arc<dyn Meta>,
+    peers: Arc<dyn Peers>,
+) {
+    let mut batch = Vec::new();
+    while waiting.recv_many(&mut batch, AT_ONCE).await > 0 {
+        let submissions: Vec<_> = batch.drain(..).map(wire).collect();
+        let members: Vec<NodeId> = meta.cluster().borrow().members.keys().copied().collect();
+        let others = members.into_iter().filter(|node| *node != meta.me());
+        join_all(others.map(|node| tell(peers.as_ref(), node, submissions.clone()))).await;
+    }
+}
+
+async fn tell(peers: &dyn Peers, node: NodeId, submissions: Vec<proto::Submission>) {
+    let Ok(channel) = peers.channel(node) else { return };
+    let mut client = RepeatsClient::new(channel);
+    let told = client.tell(proto::TellRequest { submissions });
+    // Best effort: the client may come back here, or never.
+    let _ = tokio::time::timeout(PATIENCE, told).await;
+}
+
+fn wire(told: Told) -> proto::Submission {
+    let fate = match told.fate {
+        ToldFate::Stored => proto::Fate::Stored,
+        ToldFate::Forgotten => proto::Fate::Forgotten,
+    };
+    proto::Submission {
+        fingerprint: told.fingerprint.to_vec().into(),
+        message_id: told.id.0.to_be_bytes().to_vec().into(),
+        fate: fate.into(),
+    }
+}
+
+fn read(submission: &proto::Submission) -> Option<Told> {
+    let fate = match submission.fate() {
+        proto::Fate::Stored => ToldFate::Stored,
+        proto::Fate::Forgotten => ToldFate::Forgotten,
+        proto::Fate::Unspecified => return None,
+    };
+    let fingerprint = submission.fingerprint.as_ref().try_into().ok()?;
+    let id = u128::from_be_bytes(submission.message_id.as_ref().try_into().ok()?);
+    Some(Told { fingerprint, id: MessageId(id), fate })
+}
+
+/// The service that other nodes call.
+pub(crate) struct RepeatsService(Arc<Ingress>);
+
+impl RepeatsService {
+    /// Hands what it hears to reception.
+    pub(crate) fn server(ingress: Arc<Ingress>) -> RepeatsServer<Self> {
+        RepeatsServer::new(Self(ingress))
+    }
+}
+
+#[tonic::async_trait]
+impl Repeats for RepeatsService {
+    async fn tell(
+        &self,
+        request: Request<proto::TellRequest>,
+    ) -> Result<Response<proto::TellReply>, Status> {
+        let submissions = request.into_inner().submissions;
+        submissions.iter().take(AT_ONCE).filter_map(read).for_each(|told| self.0.hear(told));
+        Ok(Response::new(proto::TellReply {}))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_told_is_heard_as_it_was() {
+        for fate in [ToldFate::Stored, ToldFate::Forgotten] {
+            let told = Told { fingerprint: [7; 32], id: MessageId(3 << 90), fate };
+            assert_eq!(read(&wire(told)), Some(told));
+        }
+        let whole = wire(Told { fingerprint: [7; 32], id: MessageId(1), fate: ToldFate::Stored });
+        let short = proto::Submission { fingerprint: vec![1].into(), ..whole.clone() };
+        let unknown = proto::Submission { fate: 9, ..whole };
+        assert_eq!((read(&short), read(&unknown)), (None, None));
+    }
+}

@@ -1,0 +1,104 @@
+//! Encryption towards other domains, as the whole cluster knows it: wired together.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use convoy_admin::ports::{Refusal, TlsPort};
+use convoy_cluster::tls::mta_sts::{self, Policies};
+use convoy_cluster::tls::tlsrpt::counter::Counter;
+use convoy_cluster::tls::tlsrpt::sender::{self, Maker};
+use convoy_config::Config;
+use convoy_dns::Resolve;
+use convoy_http::client::Web;
+use convoy_state::meta::model::tls::StsPolicy;
+use convoy_store::Queue;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+use tracing::warn;
+
+/// How long the last counts may take at a stop.
+const LAST_COUNTS: Duration = Duration::from_secs(5);
+
+/// Policies, counts and reports.
+pub(crate) struct Encryption {
+    /// What deliveries ask.
+    pub(crate) policies: Arc<Policies>,
+    /// What deliveries tell.
+    pub(crate) counter: Arc<Counter>,
+    maker: Arc<Maker>,
+}
+
+impl Encryption {
+    /// To be given to deliveries; does nothing of itself yet.
+    pub(crate) fn new(
+        queue: &Arc<Queue>,
+        dns: &Arc<dyn Resolve>,
+        config: &Arc<ArcSwap<Config>>,
+        runtime: &Handle,
+    ) -> Arc<Self> {
+        let web = Arc::new(Web::new(Arc::clone(dns)));
+        let policies = Policies::new(mta_sts::Surroundings {
+            meta: queue.clone(),
+            dns: Arc::clone(dns),
+            web: Arc::clone(&web),
+            config: Arc::clone(config),
+            runtime: runtime.clone(),
+        });
+        let counter = Counter::new(queue.clone(), Arc::clone(config));
+        let maker = Maker::new(sender::Surroundings {
+            meta: queue.clone(),
+            inbox: queue.clone(),
+            inspect: queue.clone(),
+            dns: Arc::clone(dns),
+            web,
+            config: Arc::clone(config),
+        });
+        Arc::new(Self { policies, counter, maker })
+    }
+
+    /// Keeps policies good, tells counts, sends reports.
+    pub(crate) fn begin(&self, runtime: &Handle) -> Vec<JoinHandle<()>> {
+        vec![
+            runtime.spawn(Arc::clone(&self.policies).renew()),
+            runtime.spawn(Arc::clone(&self.counter).run()),
+            runtime.spawn(Arc::clone(&self.maker).run()),
+        ]
+    }
+
+    /// Tells what the last sessions have counted.
+    pub(crate) async fn end(&self) {
+        if tokio::time::timeout(LAST_COUNTS, self.counter.tell()).await.is_err() {
+            warn!("the last counts for TLS reports are lost");
+        }
+    }
+}
+
+/// What administration asks.
+pub(crate) struct Port(pub(crate) Arc<Encryption>);
+
+impl TlsPort for Port {
+    fn refresh_policy(&self, domain: String) -> BoxFuture<'_, Result<Option<StsPolicy>, Refusal>> {
+        async move {
+            let policies = &self.0.policies;
+            match policies.refresh(&domain).await {
+                Ok(Some(policy)) => Ok(Some(mta_sts::as_kept(&domain, &policy))),
+                Ok(None) => Ok(None),
+                Err(fault) => Err(Refusal::Failed(fault.to_string())),
+            }
+        }
+        .boxed()
+    }
+
+    fn preview_report(&self, day: u32, domain: String) -> BoxFuture<'_, Result<String, Refusal>> {
+        async move {
+            // What this node has counted just now is part of it.
+            self.0.counter.tell().await;
+            let preview = self.0.maker.preview(day, &domain).await;
+            preview.map_err(|none| Refusal::Refused(none.to_string()))
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,9 @@
+//! Loading, checking and reloading of the configuration and the files that it names.
+
+pub(crate) mod certificates;
+pub mod check;
+mod dsn_template;
+pub(crate) mod reload;
+pub mod split;
+pub(crate) mod versions;
+mod writable;

@@ -1,0 +1,81 @@
+//! The text of `dsn-failed-body-template-from`: read with the configuration, and good for as long as
+//! that is in force, whatever happens to the file.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::Path;
+
+use convoy_config::validate::dsn_template_vars::unknown_in_file;
+use convoy_config::{Config, Diagnostic};
+
+use super::check::unreadable;
+
+/// The directive that names the file.
+const DIRECTIVE: &str = "dsn-failed-body-template-from";
+/// Longest text: it is in every notice of failure.
+const MAX_BYTES: u64 = 64 * 1024;
+
+/// Reads the text, and tells of names in it that stand for nothing. What cannot be read refuses the
+/// configuration.
+pub(crate) fn load(config: &mut Config) -> Vec<Diagnostic> {
+    let Some(path) = config.server.failure_notice.body_file.clone() else { return Vec::new() };
+    match read(&path) {
+        Ok(text) => {
+            let unknown = unknown_in_file(&path, &text);
+            config.server.failure_notice.body = Some(text.into());
+            unknown
+        }
+        Err(failed) => vec![unreadable(config, DIRECTIVE, &path, &failed)],
+    }
+}
+
+fn read(path: &Path) -> io::Result<String> {
+    let mut text = String::new();
+    let length = File::open(path)?.take(MAX_BYTES + 1).read_to_string(&mut text)?;
+    if length as u64 > MAX_BYTES {
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, "larger than 64 KiB"));
+    }
+    Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_text_that_cannot_be_read_refuses_the_configuration() {
+        let directory = tempfile::tempdir().unwrap();
+        for (name, content, expected) in [
+            ("good", Some(vec![b'x'; 64 * 1024]), ""),
+            ("large", Some(vec![b'x'; 64 * 1024 + 1]), "larger than 64 KiB"),
+            ("binary", Some(vec![0xff]), "UTF-8"),
+            ("missing", None, "No such file"),
+        ] {
+            let path = directory.path().join(name);
+            if let Some(content) = content {
+                std::fs::write(&path, content).unwrap();
+            }
+            let mut config = Config::from_text(&format!("{DIRECTIVE} {}", path.display())).unwrap();
+            let found = load(&mut config);
+            assert_eq!(found.is_empty(), expected.is_empty(), "{name}: {found:?}");
+            assert_eq!(config.server.failure_notice.body.is_some(), expected.is_empty(), "{name}");
+            let said = found.into_iter().next().map(|error| error.message).unwrap_or_default();
+            assert!(said.contains(expected), "{name}: {said}");
+        }
+    }
+
+    #[test]
+    fn names_that_stand_for_nothing_are_told_where_they_are() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("words");
+        let text = "Dear ${originator},\n\nfür ${recpient}: ${Response}, ${${date}}, ${open\n";
+        std::fs::write(&path, text).unwrap();
+        let mut config = Config::from_text(&format!("{DIRECTIVE} {}", path.display())).unwrap();
+        let told = load(&mut config);
+        let [told] = told.as_slice() else { panic!("{told:?}") };
+        let expected = format!("{}:3:5: warning: `${{recpient}}` stands for", path.display());
+        assert!(told.to_string().starts_with(&expected), "{told}");
+        assert_eq!(told.help.as_deref(), Some("did you mean `recipient`?"));
+        assert!(config.server.failure_notice.body.is_some());
+    }
+}

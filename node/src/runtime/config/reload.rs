@@ -1,0 +1,181 @@
+//! Putting a new configuration to use: wholly, or not at all.
+
+use std::sync::Arc;
+
+use convoy_admin::ports::Refusal;
+use convoy_config::{Config, Diagnostic, InForce};
+use convoy_proto::admin as proto;
+use convoy_state::api::Meta as _;
+use convoy_tls::cert::file_watch::Stamps;
+use tracing::{error, info, warn};
+
+use super::check::{self, Checked};
+use super::versions;
+use crate::runtime::components::Parts;
+use crate::runtime::log::LogSettings;
+use crate::runtime::open_files;
+
+/// Reads the configuration of the running node again: its own file, with what the cluster shares.
+/// With an error among the findings, nothing has changed.
+pub(crate) async fn reload(parts: &Arc<Parts>) -> Result<Vec<proto::Diagnostic>, Refusal> {
+    let _one_at_a_time = parts.reloading.lock().await;
+    put_to_use(parts).await
+}
+
+/// Puts each new version of the shared configuration to use as soon as it is applied here.
+pub(crate) async fn follow(parts: Arc<Parts>) {
+    let mut cluster = parts.queue.cluster();
+    loop {
+        let active = cluster.borrow_and_update().configuration.as_ref().map_or(0, |c| c.version);
+        let tried = || parts.in_force.borrow().tried;
+        if active > tried() {
+            let _one_at_a_time = parts.reloading.lock().await;
+            // A reload may have been quicker. What there is to say is in the log.
+            if active > tried()
+                && let Err(failed) = put_to_use(&parts).await
+            {
+                refused(&parts, active, &failed.to_string());
+            }
+        }
+        if cluster.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn put_to_use(parts: &Arc<Parts>) -> Result<Vec<proto::Diagnostic>, Refusal> {
+    let shared = versions::active(&*parts.queue)?;
+    let version = shared.as_ref().and_then(|shared| shared.version).unwrap_or(0);
+    let path = parts.path.clone();
+    let checking = move || {
+        let checked = check::read(&path, shared.as_ref());
+        // What changes after this look is read once more.
+        let files = checked.config.as_ref().map(Stamps::named_by).unwrap_or_default();
+        (checked, files)
+    };
+    let (Checked { config, diagnostics }, files) = read(checking).await?;
+    log_all(&diagnostics);
+    let mut findings: Vec<proto::Diagnostic> = diagnostics.iter().map(to_proto).collect();
+    let Some(config) = config else {
+        error!("the configuration is refused; the old one stays in force");
+        refused(parts, version, &versions::reason(&diagnostics));
+        return Ok(findings);
+    };
+    let old = parts.config.load_full();
+    let waiting = restart_needed(&parts.started_with, &config);
+    // Whoever pushes a configuration, or sends a signal, reads it there.
+    waiting.iter().for_each(|finding| info!("{}", finding.text));
+    findings.extend(waiting);
+    findings.extend(open_files::check(&config).map(|text| general(proto::Severity::Warning, text)));
+    let log = LogSettings::of(&config.server);
+    parts.config.store(Arc::new(config));
+    if let Err(failed) = parts.ingress.reconfigure() {
+        parts.config.store(old);
+        error!("{failed}; the old configuration stays in force");
+        refused(parts, version, &failed.to_string());
+        findings.push(general(proto::Severity::Error, failed.to_string()));
+        return Ok(findings);
+    }
+    if let Err(failed) = parts.log.configure(log).await {
+        let text = format!("the log stays where it is: {failed}");
+        findings.push(general(proto::Severity::Warning, text));
+    }
+    parts.tunnels.config_changed();
+    parts.delivery.config_changed();
+    parts.certificates.read(files);
+    parts.certificates.loaded(&parts.config.load());
+    parts.in_force.send_replace(InForce { version, tried: version, refused: String::new() });
+    match version {
+        0 => info!("configuration reloaded"),
+        version => info!("configuration in force: the node's own, and version {version}"),
+    }
+    Ok(findings)
+}
+
+/// Notes that a version was tried in vain. A reload that fails while it is in force takes nothing
+/// from it.
+fn refused(parts: &Parts, version: u64, reason: &str) {
+    parts.in_force.send_if_modified(|in_force| {
+        let news = in_force.version != version;
+        if news {
+            in_force.tried = version;
+            in_force.refused = reason.to_owned();
+        }
+        news
+    });
+}
+
+fn log_all(diagnostics: &[Diagnostic]) {
+    for diagnostic in diagnostics {
+        let text = versions::first_line(diagnostic);
+        if diagnostic.is_error() { error!("{text}") } else { warn!("{text}") }
+    }
+}
+
+/// Reads files on a thread that may wait for a disk.
+pub(crate) async fn read<T: Send + 'static>(
+    read: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Refusal> {
+    tokio::task::spawn_blocking(read)
+        .await
+        .map_err(|error| Refusal::Failed(format!("the configuration was not read: {error}")))
+}
+
+/// What a reload does not change, by the configuration that the node was started with.
+fn restart_needed(old: &Config, new: &Config) -> Vec<proto::Diagnostic> {
+    let (old, new) = (&old.server, &new.server);
+    [
+        ("spool", old.spool != new.spool),
+        ("min-free-space", old.min_free_space_bytes != new.min_free_space_bytes),
+        ("spool-max-recipients", old.max_stored_recipients != new.max_stored_recipients),
+        ("admin-socket", old.admin_socket != new.admin_socket),
+        ("health-listener", old.health_listener != new.health_listener),
+        ("name-server", old.name_servers != new.name_servers),
+        ("edns-udp-length", old.edns_udp_bytes != new.edns_udp_bytes),
+        ("dnssec-trust-anchors", old.dnssec_trust_anchors != new.dnssec_trust_anchors),
+        ("max-bytes-in-delivery", old.max_bytes_in_delivery != new.max_bytes_in_delivery),
+        ("queue-partitions", old.partitions != new.partitions),
+    ]
+    .into_iter()
+    .filter(|(_, changed)| *changed)
+    .map(|(name, _)| format!("the change of {name} takes effect at the next start"))
+    .map(|text| general(proto::Severity::Warning, text))
+    .collect()
+}
+
+/// What concerns no line.
+fn general(severity: proto::Severity, text: String) -> proto::Diagnostic {
+    proto::Diagnostic { severity: severity.into(), text, ..Default::default() }
+}
+
+/// A diagnostic as operators get it.
+pub(crate) fn to_proto(diagnostic: &Diagnostic) -> proto::Diagnostic {
+    let is_error = diagnostic.is_error();
+    let position = diagnostic.position.as_ref();
+    let text = match &diagnostic.help {
+        Some(help) => format!("{}; {help}", diagnostic.message),
+        None => diagnostic.message.clone(),
+    };
+    proto::Diagnostic {
+        severity: if is_error { proto::Severity::Error } else { proto::Severity::Warning }.into(),
+        file: position.map(|p| p.file().display().to_string()).unwrap_or_default(),
+        line: position.map_or(0, convoy_config::Position::line),
+        column: position.map_or(0, convoy_config::Position::column),
+        text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_waits_for_a_start_is_named() {
+        let config = |text| Config::from_text(text).unwrap();
+        let new = config("health-listener 127.0.0.1:8080\nhost-name mx.example\n");
+        let found = restart_needed(&config(""), &new);
+        let texts: Vec<_> = found.iter().map(|finding| finding.text.as_str()).collect();
+        assert_eq!(texts, ["the change of health-listener takes effect at the next start"]);
+        assert!(restart_needed(&new, &new).is_empty());
+    }
+}

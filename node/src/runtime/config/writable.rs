@@ -1,0 +1,137 @@
+//! Whether a node can write where the configuration tells it to: accounting files, files that are picked
+//! up, the store and the log.
+//!
+//! Rows that were accepted wait for their file as long as it takes, and no later configuration
+//! takes them elsewhere; so a directory that cannot be is refused before the first row.
+
+use std::path::Path;
+
+use convoy_config::settings::{AcctFile, AcctTarget, Pickup, Server};
+use convoy_config::{Diagnostic, Severity};
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
+
+/// What stands against these files. `unwritable` is how grave it is that this process may not
+/// write to a directory: `--check-config` may run as another user than the node.
+pub(crate) fn check(files: &[AcctFile], unwritable: Severity) -> Vec<Diagnostic> {
+    let mut found = Vec::new();
+    for file in files {
+        let AcctTarget::File(path) = &file.target else { continue };
+        for directory in path.parent().into_iter().chain(file.move_to.as_deref()) {
+            let Some(fault) = fault(directory, unwritable) else { continue };
+            found.push(diagnostic(&format!("acct-file {}", path.display()), fault));
+        }
+    }
+    found
+}
+
+/// The same for what no node is without.
+pub(crate) fn check_own(server: &Server, unwritable: Severity) -> Vec<Diagnostic> {
+    let store = fault(&server.spool.join("store"), unwritable);
+    let log = server.log_file.as_deref().and_then(|file| match access(file, Access::WRITE_OK) {
+        Ok(()) => None,
+        Err(Errno::NOENT) => fault(file.parent()?, unwritable),
+        Err(refused) => Some((unwritable, closed(file, refused))),
+    });
+    let faults = [("spool", store), ("log-file", log)].into_iter();
+    faults.filter_map(|(name, fault)| Some(diagnostic(name, fault?))).collect()
+}
+
+/// The same for the directories of `pickup`, which are made when they are missing, too.
+pub(crate) fn check_pickup(pickup: &Pickup, unwritable: Severity) -> Vec<Diagnostic> {
+    let directories = [&pickup.directory, &pickup.bad_directory];
+    let faults = directories.into_iter().filter_map(|directory| fault(directory, unwritable));
+    faults.map(|fault| diagnostic("pickup", fault)).collect()
+}
+
+/// What stands against `name`. A warning becomes an error when the same user starts a node.
+fn diagnostic(name: &str, (severity, fault): (Severity, String)) -> Diagnostic {
+    let help = "a node that this user starts refuses the configuration".to_owned();
+    let help = (severity == Severity::Warning).then_some(help);
+    Diagnostic { severity, message: format!("{name}: {fault}"), position: None, width: 1, help }
+}
+
+/// Looks at the nearest directory that is there; those below it are made when they are needed.
+fn fault(directory: &Path, unwritable: Severity) -> Option<(Severity, String)> {
+    let here = |path: &Path| path.as_os_str().is_empty();
+    let mut ancestors = directory.ancestors().map(|a| if here(a) { Path::new(".") } else { a });
+    let (nearest, metadata) =
+        ancestors.find_map(|a| std::fs::metadata(a).ok().map(|metadata| (a, metadata)))?;
+    if !metadata.is_dir() {
+        return Some((Severity::Error, format!("{} is not a directory", nearest.display())));
+    }
+    let refused = access(nearest, Access::WRITE_OK | Access::EXEC_OK).err()?;
+    Some((unwritable, closed(nearest, refused)))
+}
+
+fn closed(path: &Path, refused: Errno) -> String {
+    format!("{} cannot be written to: {refused}", path.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_config::Config;
+
+    use super::*;
+
+    fn found(text: &str) -> Vec<(bool, String)> {
+        let config = Config::from_text(text).expect("a configuration");
+        let found = check(&config.acct_files, Severity::Warning);
+        found.into_iter().map(|d| (d.is_error(), d.message)).collect()
+    }
+
+    #[test]
+    fn files_are_picked_up_in_directories_only() {
+        let place = tempfile::tempdir().unwrap();
+        let (directory, file) = (place.path().join("in"), place.path().join("file"));
+        std::fs::write(&file, "").unwrap();
+        let pickup = Pickup { directory, bad_directory: file.clone(), remove_dot: false };
+        let found = check_pickup(&pickup, Severity::Warning);
+        let messages: Vec<_> = found.into_iter().map(|d| (d.is_error(), d.message)).collect();
+        assert_eq!(messages, [(true, format!("pickup: {} is not a directory", file.display()))]);
+    }
+
+    #[test]
+    fn a_node_has_room_for_its_store_and_its_log() {
+        let place = tempfile::tempdir().unwrap();
+        let file = place.path().join("file");
+        std::fs::write(&file, "").unwrap();
+        let found = |spool: &Path, log: &Path| -> Vec<_> {
+            let text = format!("spool {}\nlog-file {}\n", spool.display(), log.display());
+            let config = Config::from_text(&text).expect("a configuration");
+            let found = check_own(&config.server, Severity::Warning).into_iter();
+            found.map(|d| (d.is_error(), d.message)).collect()
+        };
+        assert_eq!(found(&place.path().join("new"), &place.path().join("logs/mtad.log")), []);
+        assert_eq!(found(place.path(), &file), []);
+        let fault = |name: &str| (true, format!("{name}: {} is not a directory", file.display()));
+        assert_eq!(found(&file, &file), [fault("spool")]);
+    }
+
+    #[test]
+    fn a_warning_says_for_whom_it_is_an_error() {
+        let fault =
+            |severity| diagnostic("spool", (severity, closed(Path::new("/x"), Errno::ACCESS)));
+        let warning = fault(Severity::Warning);
+        assert!(warning.message.starts_with("spool: /x cannot be written to: "), "{warning:?}");
+        assert!(warning.help.is_some() && fault(Severity::Error).help.is_none());
+    }
+
+    #[test]
+    fn a_directory_that_cannot_be_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let place = directory.path().display();
+        std::fs::write(directory.path().join("file"), "").unwrap();
+        let good = format!(
+            "<acct-file a.csv>\n</acct-file>\n<acct-file {place}/new/sub/b.csv>\n move-to {place}\n\
+             </acct-file>\n<acct-file \"|/bin/none x\">\n</acct-file>\n"
+        );
+        assert_eq!(found(&good), []);
+        let fault =
+            |file: &str| (true, format!("acct-file {file}: {place}/file is not a directory"));
+        let inside = format!("{place}/file/sub/c.csv");
+        assert_eq!(found(&format!("<acct-file {inside}>\n</acct-file>\n")), [fault(&inside)]);
+        let moved = "<acct-file d.csv>\n move-to ".to_owned();
+        assert_eq!(found(&format!("{moved}{place}/file\n</acct-file>\n")), [fault("d.csv")]);
+    }
+}

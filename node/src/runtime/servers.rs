@@ -1,0 +1,7 @@
+//! The servers of a node other than SMTP: admin socket, cluster RPC, web monitor and SMTP sink.
+
+mod admin_socket;
+pub(crate) mod cluster_rpc;
+pub(crate) mod rpc;
+pub(crate) mod sink;
+pub(crate) mod web;

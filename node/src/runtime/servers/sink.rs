@@ -1,0 +1,150 @@
+//! The dummy SMTP service: opened where the configuration asks for it, closed where it does not.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::sync::Arc;
+
+use actix_rt::ArbiterHandle;
+use convoy_config::settings::DummySmtp;
+use convoy_config::{Config, Diagnostic};
+use convoy_ingress::sink::{Dummy, Manners, Refusals};
+use tokio::task::JoinHandle;
+use tracing::{error, info, warn};
+
+use crate::runtime::components::Parts;
+use crate::runtime::config::check::unreadable;
+
+/// The directive that names the file of replies.
+const DIRECTIVE: &str = "dummy-smtp-blacklist";
+/// Largest file of replies; what is beyond is not read.
+const MAX_FILE_BYTES: u64 = 1024 * 1024;
+
+/// What stands against the file of replies, if the service is configured.
+pub(crate) fn check(config: &Config) -> Option<Diagnostic> {
+    let path = config.server.dummy_smtp.as_ref()?.replies_file.as_deref()?;
+    let failed = read(path).err()?;
+    Some(unreadable(config, DIRECTIVE, path, &failed))
+}
+
+/// Opens the port if the service is configured. To be called before mail is sent: a queue that leads
+/// here would be refused, and wait.
+pub(crate) fn bind(config: &Config) -> Option<io::Result<TcpListener>> {
+    config.server.dummy_smtp.as_ref().map(|settings| Dummy::bind(settings.address))
+}
+
+/// Begins the service if it is configured, and a task that goes by the configuration until it is
+/// aborted. Gives where the service listens. To be called within the multi-thread runtime.
+///
+/// Mail does not wait for it: one that cannot be opened is told in the log, and tried again at a
+/// reload.
+pub(crate) fn start(
+    parts: &Arc<Parts>,
+    arbiters: Vec<ArbiterHandle>,
+    bound: Option<io::Result<TcpListener>>,
+) -> (Option<SocketAddr>, JoinHandle<()>) {
+    let parts = Arc::clone(parts);
+    let mut reloads = parts.in_force.subscribe();
+    let wanted = manners(&parts.config.load()).zip(bound);
+    let mut open = wanted.and_then(|(now, bound)| listen(&parts, &arbiters, now, bound));
+    let address = open.as_ref().map(Dummy::address);
+    let following = tokio::spawn(async move {
+        while reloads.changed().await.is_ok() {
+            let config = parts.config.load_full();
+            // It reads a file.
+            let read = tokio::task::spawn_blocking(move || manners(&config)).await;
+            let wanted = read.unwrap_or_default();
+            open = match (open.take(), wanted) {
+                (Some(open), Some((address, manners))) if open.address() == address => {
+                    open.behave(manners);
+                    Some(open)
+                }
+                (old, wanted) => {
+                    if let Some(old) = old {
+                        info!("the dummy smtp service no longer listens on {}", old.address());
+                        old.close().await;
+                    }
+                    wanted.and_then(|now| {
+                        let bound = Dummy::bind(now.0);
+                        listen(&parts, &arbiters, now, bound)
+                    })
+                }
+            };
+        }
+    });
+    (address, following)
+}
+
+fn listen(
+    parts: &Parts,
+    arbiters: &[ArbiterHandle],
+    (address, manners): (SocketAddr, Manners),
+    bound: io::Result<TcpListener>,
+) -> Option<Dummy> {
+    let start = |socket| Dummy::start(socket, manners, arbiters.to_vec(), parts.ingress.counters());
+    match bound.and_then(start) {
+        Ok(dummy) => {
+            warn!("the dummy smtp service listens on {address}: it throws all mail away");
+            Some(dummy)
+        }
+        Err(failed) => {
+            error!("the dummy smtp service cannot listen on {address}: {failed}");
+            None
+        }
+    }
+}
+
+/// Where the service is to listen, and how it is to behave.
+fn manners(config: &Config) -> Option<(SocketAddr, Manners)> {
+    let settings = config.server.dummy_smtp.clone()?;
+    let refusals = refusals(&settings);
+    Some((settings.address, Manners::new(config, settings, refusals)))
+}
+
+fn refusals(settings: &DummySmtp) -> Refusals {
+    let Some(path) = settings.replies_file.as_deref().filter(|_| settings.refused_percent > 0)
+    else {
+        return Refusals::default();
+    };
+    let file = path.display();
+    let (refusals, odd) = match read(path) {
+        Ok(text) => Refusals::read(&text),
+        Err(failed) => {
+            error!("{DIRECTIVE} {file}: {failed}; other replies take its place");
+            return Refusals::default();
+        }
+    };
+    if odd > 0 {
+        warn!("{DIRECTIVE} {file}: {odd} lines are no replies that refuse mail");
+    }
+    if refusals.is_empty() { Refusals::default() } else { refusals }
+}
+
+fn read(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_file_of_replies_refuses_the_configuration() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("refused");
+        let found = |port: &str| {
+            let text = format!("{port}\n{DIRECTIVE} {}\n", path.display());
+            check(&Config::from_text(&text).unwrap()).map(|found| found.to_string())
+        };
+        let on = "dummy-smtp-port 2525";
+        let error = found(on).expect("an error");
+        let begins = format!("config:2:22: error: {}: No such file", path.display());
+        assert!(error.starts_with(&begins), "{error}");
+        assert_eq!(found("dummy-smtp-port 0"), None, "nobody reads it");
+        std::fs::write(&path, "random_bounce:550 5.1.1 gone\n").unwrap();
+        assert_eq!(found(on), None);
+    }
+}

@@ -1,0 +1,91 @@
+//! The web monitor: opened where the configuration lets somebody read, closed where it does not.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use convoy_admin::Ports;
+use convoy_admin::web::{Pages, Web, WebPort};
+use convoy_config::Config;
+use convoy_ingress::smtp::listener;
+use convoy_tls::acceptor::failure;
+use convoy_tls::suite::openssl_names::Negotiated;
+use rustls::{ServerConfig, ServerConnection};
+use tokio::task::JoinHandle;
+use tracing::{error, info};
+
+use crate::runtime::components::Parts;
+
+/// The node, as the monitor sees it.
+struct Port(Arc<Parts>);
+
+impl WebPort for Port {
+    fn config(&self) -> Arc<Config> {
+        self.0.config.load_full()
+    }
+
+    fn tls(&self) -> Option<Arc<ServerConfig>> {
+        self.0.certificates.browsers()
+    }
+
+    fn shook_hands(&self, client: IpAddr, ended: Result<&ServerConnection, &io::Error>) {
+        if !self.0.config.load().server.web.log_tls {
+            return;
+        }
+        let said = match ended {
+            Ok(connection) => Negotiated::of(connection).map_or_else(String::new, |n| n.summary()),
+            Err(error) => {
+                format!("handshake failed: {}: {}", failure::kind(error), failure::why(error))
+            }
+        };
+        info!("web monitor: {client} tls:{said}");
+    }
+}
+
+/// Opens the monitor, and a task that goes by the configuration until it is aborted. Gives where the
+/// monitor listens. To be called within the multi-thread runtime.
+///
+/// Mail does not wait for a monitor: one that cannot be opened is told in the log, and tried again
+/// at a reload.
+pub(crate) fn start(parts: &Arc<Parts>, asked: &Arc<Ports>) -> (Vec<SocketAddr>, JoinHandle<()>) {
+    let parts = Arc::clone(parts);
+    let port = Arc::new(Port(Arc::clone(&parts)));
+    let pages = Arc::new(Pages::new(Arc::clone(asked), port));
+    let mut reloads = parts.in_force.subscribe();
+    let mut wanted = parts.config.load().server.web.addresses();
+    let mut open = listen(&wanted, &pages);
+    let addresses = open.iter().map(Web::address).collect();
+    let following = tokio::spawn(async move {
+        while reloads.changed().await.is_ok() {
+            let now = parts.config.load().server.web.addresses();
+            if now == wanted && !open.is_empty() {
+                continue;
+            }
+            for web in open.drain(..) {
+                info!("the web monitor no longer listens on {}", web.address());
+                web.close().await;
+            }
+            open = listen(&now, &pages);
+            wanted = now;
+        }
+    });
+    (addresses, following)
+}
+
+fn listen(addresses: &[SocketAddr], pages: &Arc<Pages>) -> Vec<Web> {
+    let mut open = Vec::new();
+    for address in addresses {
+        match listener::bind(*address).and_then(|socket| Web::start(socket, pages)) {
+            Ok(web) => {
+                info!("the web monitor listens on {address}");
+                open.push(web);
+            }
+            // Where there is no IPv6, IPv4 does.
+            Err(failed) if address.is_ipv6() => {
+                info!("the web monitor does not listen on {address}: {failed}");
+            }
+            Err(failed) => error!("the web monitor cannot listen on {address}: {failed}"),
+        }
+    }
+    open
+}

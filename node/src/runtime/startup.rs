@@ -1,0 +1,131 @@
+//! The first half of a start: what may have to wait for other nodes.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use convoy_accounting::Foundation;
+use convoy_base::id::NodeId;
+use convoy_cluster::pki::credentials::Credentials;
+use convoy_cluster::rpc::dial::transport;
+use convoy_config::{Config, InForce};
+use convoy_state::api::Peers;
+use convoy_state::damage::DamageLog;
+use convoy_store::db::FatalHook;
+use convoy_store::db::database::Sizes;
+use convoy_store::raft::group::Timing;
+use convoy_store::repair::rebuild;
+use convoy_store::{Queue, QueueOptions};
+use tokio::runtime::Handle;
+
+use super::config::versions::{self, Opening};
+use super::store::repair;
+
+/// Until this much time has passed, a submission is answered only with its commit.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A node whose queue is open and whose configuration is known. No mail comes or goes yet.
+pub(super) struct Opened {
+    /// Its own file.
+    pub(super) path: PathBuf,
+    pub(super) credentials: Arc<Credentials>,
+    pub(super) foundation: Foundation,
+    pub(super) peers: Arc<dyn Peers>,
+    pub(super) queue: Arc<Queue>,
+    pub(super) config: Config,
+    pub(super) in_force: InForce,
+}
+
+impl Opened {
+    /// Opens the queue, and waits for other nodes where it has to.
+    pub(super) async fn new(
+        opening: Opening,
+        credentials: &Arc<Credentials>,
+        runtime: &Handle,
+        fatal: FatalHook,
+        damage: &DamageLog,
+    ) -> Result<Self> {
+        let base = std::env::current_dir().context("the working directory is gone")?;
+        let local = &opening.local;
+        let foundation = Foundation::new(base, local.server.spool.join("accounting"))
+            .reporting_to(damage.clone(), credentials.card().is_some());
+        let peers: Arc<dyn Peers> = transport(credentials);
+        let spool = &local.server.spool;
+        if rebuild::is_rebuilding(&repair::store_dir(spool)) {
+            peers.learn(&repair::peers(spool, credentials));
+        }
+        let options =
+            options(local, credentials, &foundation, &peers, fatal, repair::store_dir(spool))?;
+        let queue = open_queue(options, spool, credentials, damage, runtime).await?;
+        runtime.spawn(repair::record_peers(spool.clone(), Arc::downgrade(&queue)));
+        let path = opening.path.clone();
+        let settled = versions::settle(opening, Arc::clone(credentials), Arc::clone(&queue));
+        let (config, in_force) = runtime.spawn(settled).await.context("the runtime ended")??;
+        let credentials = Arc::clone(credentials);
+        Ok(Self { path, credentials, foundation, peers, queue, config, in_force })
+    }
+}
+
+/// How the queue of a node is opened.
+///
+/// # Errors
+///
+/// When it is gone, and should be there.
+pub(super) fn options(
+    config: &Config,
+    credentials: &Credentials,
+    foundation: &Foundation,
+    peers: &Arc<dyn Peers>,
+    fatal: FatalHook,
+    dir: PathBuf,
+) -> Result<QueueOptions> {
+    // A node that never heard of a cluster is the first one of its own.
+    let card = credentials.card();
+    let card = card.as_ref();
+    let is_empty = std::fs::read_dir(&dir).map_or(true, |mut files| files.next().is_none());
+    if let Some(card) = card.filter(|card| card.started && is_empty) {
+        bail!(
+            "{} of cluster {} has lost its queue: {} is gone. Under its number it would break \
+             promises that it made to the others. Empty {} and join as a new node, with a token \
+             of `mtactl cluster token --replaces {}`",
+            card.node,
+            card.cluster,
+            dir.display(),
+            config.server.spool.display(),
+            card.node
+        );
+    }
+    Ok(QueueOptions {
+        dir,
+        node: card.map_or(NodeId(1), |card| card.node),
+        peers: Arc::clone(peers),
+        founder: card.is_none_or(|card| card.founder),
+        partitions: card.map_or(config.server.partitions, |card| card.partitions),
+        accounting: Box::new(foundation.machine()),
+        sizes: Sizes { max_open_files: super::open_files::for_store(), ..Sizes::default() },
+        timing: Timing::default(),
+        commit_timeout: COMMIT_TIMEOUT,
+        min_free_bytes: config.server.min_free_space_bytes,
+        max_recipients: config.server.max_stored_recipients,
+        fatal,
+    })
+}
+
+async fn open_queue(
+    options: QueueOptions,
+    spool: &Path,
+    credentials: &Arc<Credentials>,
+    damage: &DamageLog,
+    runtime: &Handle,
+) -> Result<Arc<Queue>> {
+    let opening = runtime.spawn(Queue::open_reporting(options, damage.clone()));
+    let opened = opening.await.context("the runtime ended")?;
+    let opened = opened.with_context(|| format!("cannot open the queue in {}", spool.display()))?;
+    let credentials = Arc::clone(credentials);
+    runtime
+        .spawn_blocking(move || credentials.note_started())
+        .await
+        .context("the runtime ended")??;
+    Ok(opened)
+}

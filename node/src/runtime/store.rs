@@ -1,0 +1,4 @@
+//! Recovery from a damaged store at startup.
+
+pub(crate) mod repair;
+pub(crate) mod salvage;

@@ -1,0 +1,138 @@
+//! What a node does about a store that is damaged or missing: it rebuilds the store from its peers,
+//! or refuses to run and names `mtad --salvage`.
+//!
+//! A damaged store cannot say whether there are peers, so `SPOOL/peers.json` lists them.
+
+use std::collections::BTreeMap;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Weak;
+use std::time::Duration;
+use std::{fs, io};
+
+use anyhow::{Context as _, Result, anyhow};
+use convoy_base::id::NodeId;
+use convoy_cluster::pki::credentials::Credentials;
+use convoy_state::api::{Groups, Meta as _};
+use convoy_state::damage::{DamageLog, FileKind};
+use convoy_store::Queue;
+use convoy_store::repair::rebuild::{self, Remedy};
+use tracing::warn;
+
+const PEERS: &str = "peers.json";
+/// The file is compared with the cluster at least this often.
+const COMPARE_EVERY: Duration = Duration::from_secs(5);
+
+/// The addresses of nodes.
+type Addresses = BTreeMap<NodeId, String>;
+
+/// The directory of the store.
+pub(crate) fn store_dir(spool: &Path) -> PathBuf {
+    spool.join("store")
+}
+
+/// The nodes from which the store can be rebuilt; none if this node has the only copy of a group.
+pub(crate) fn peers(spool: &Path, credentials: &Credentials) -> Addresses {
+    let Some(card) = credentials.card() else { return Addresses::new() };
+    // An earlier version does not write the file.
+    let mut peers = read_peers(spool).unwrap_or(card.members);
+    peers.remove(&card.node);
+    peers
+}
+
+fn read_peers(spool: &Path) -> Option<Addresses> {
+    let listed: BTreeMap<u64, String> =
+        serde_json::from_slice(&fs::read(spool.join(PEERS)).ok()?).ok()?;
+    Some(listed.into_iter().map(|(node, address)| (NodeId(node), address)).collect())
+}
+
+/// Replaces the list of peers.
+pub(crate) fn write_peers(spool: &Path, peers: &Addresses) -> io::Result<()> {
+    let listed: BTreeMap<u64, &String> = peers.iter().map(|(node, at)| (node.0, at)).collect();
+    let new = spool.join(format!("{PEERS}.new"));
+    fs::write(&new, serde_json::to_vec(&listed)?)?;
+    fs::File::open(&new)?.sync_all()?;
+    fs::rename(&new, spool.join(PEERS))?;
+    fs::File::open(spool)?.sync_all()
+}
+
+/// Keeps the list of peers current as long as the queue exists.
+pub(crate) async fn record_peers(spool: PathBuf, queue: Weak<Queue>) {
+    let Some(mut cluster) = queue.upgrade().map(|queue| queue.cluster()) else { return };
+    while let Some(queue) = queue.upgrade() {
+        let peers = current_peers(&queue);
+        drop(queue);
+        let spool = spool.clone();
+        let update = move || match peers {
+            // A rebuild passes through earlier states of the cluster.
+            _ if rebuild::is_rebuilding(&store_dir(&spool)) => Ok(()),
+            Some(peers) if read_peers(&spool).as_ref() != Some(&peers) => {
+                write_peers(&spool, &peers)
+            }
+            Some(_) | None => Ok(()),
+        };
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(update).await {
+            warn!("cannot write {PEERS}: {error}");
+        }
+        if let Ok(Err(_closed)) = tokio::time::timeout(COMPARE_EVERY, cluster.changed()).await {
+            return;
+        }
+    }
+}
+
+/// `None` while the node knows of no cluster.
+fn current_peers(queue: &Queue) -> Option<Addresses> {
+    let (me, cluster) = (queue.me(), queue.cluster().borrow().clone());
+    cluster.members.get(&me)?;
+    let groups = Groups::figures(queue);
+    let has_only_copy = groups.iter().any(|group| group.voters.iter().eq([&me]));
+    let others = cluster.members.iter().filter(|(node, _)| **node != me && !has_only_copy);
+    Some(others.map(|(node, member)| (*node, member.address.clone())).collect())
+}
+
+/// To be called before the store is opened. Begins a rebuild if one is needed and possible.
+pub(crate) fn prepare(spool: &Path, credentials: &Credentials, damage: &DamageLog) -> Result<()> {
+    let dir = store_dir(spool);
+    let card = credentials.card();
+    let is_gone = !dir.join("CURRENT").exists() && !rebuild::is_rebuilding(&dir);
+    // Every node that has run has made this file.
+    if card.is_none() && !dir.exists() && spool.join("in-doubt").exists() {
+        damage.found(FileKind::Manifest, &dir, "the store is missing; the queue starts empty");
+        damage.lost(&dir);
+    }
+    let is_lost = is_gone && card.is_some_and(|card| card.started);
+    let is_damaged = matches!(rebuild::remedy(&dir), Some(Remedy::Replace(_)));
+    if (is_lost || is_damaged) && !peers(spool, credentials).is_empty() {
+        rebuild::begin(&dir).context("cannot set the damaged store aside")?;
+        warn!("the store is set aside, and is rebuilt from the other nodes");
+    }
+    Ok(())
+}
+
+/// To be called when the node has failed. True if a restart repairs the store.
+///
+/// # Errors
+///
+/// When the store is damaged and needs an operator.
+pub(crate) fn is_repairable(spool: &Path, credentials: &Credentials) -> Result<bool> {
+    match rebuild::remedy(&store_dir(spool)) {
+        None => Ok(false),
+        Some(Remedy::Reopen) => Ok(true),
+        Some(Remedy::Replace(_)) if !peers(spool, credentials).is_empty() => Ok(true),
+        Some(Remedy::Replace(damage)) => Err(anyhow!(
+            "{damage}. No other node is known to have a copy. Run `mtad --salvage` with the same \
+             --config: it keeps a copy of the store, recovers what can be read, and reports the rest"
+        )),
+    }
+}
+
+/// Replaces the process by a new start of the same command. Returns only if that fails.
+pub(crate) fn restart() -> anyhow::Error {
+    // An upgrade may have replaced the file; the link still leads to the running program.
+    let program = std::env::current_exe().ok().filter(|path| path.exists());
+    let mut command = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
+    let mut arguments = std::env::args_os();
+    command.arg0(arguments.next().unwrap_or_default()).args(arguments);
+    anyhow::Error::new(command.exec()).context("cannot restart to repair the store")
+}

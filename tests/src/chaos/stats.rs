@@ -1,0 +1,145 @@
+//! The figures that a cluster is to reach, and whether it did.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::report::{Idle, Outcome, quantile};
+use super::storage::Cell;
+use crate::invariants::{Figures, Judgement, Law};
+
+/// From the kill of a leader until its mail is being sent again.
+const TAKEOVER_P50: Duration = Duration::from_millis(1500);
+const TAKEOVER_P99: Duration = Duration::from_secs(3);
+/// A drain, when no transaction takes longer.
+const DRAIN: Duration = Duration::from_secs(5);
+/// From the start of a node with a damaged store until any node can be lost again.
+const RECOVERY: Duration = Duration::from_secs(60);
+const IDLE_CPU_PERCENT: f64 = 3.0;
+const IDLE_RSS_MIB: f64 = 150.0;
+
+/// One figure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Figure {
+    /// What was measured.
+    pub name: &'static str,
+    /// What it should be.
+    pub target: String,
+    /// What it was.
+    pub measured: String,
+    /// Was it reached? None when no run measured it.
+    pub met: Option<bool>,
+}
+
+impl Figure {
+    /// For programs.
+    #[must_use]
+    pub fn json(&self) -> Value {
+        let Self { name, target, measured, met } = self;
+        json!({"name": name, "target": target, "measured": measured, "met": met})
+    }
+
+    /// A line for people.
+    #[must_use]
+    pub fn line(&self) -> String {
+        let Self { name, target, measured, met } = self;
+        let verdict = match met {
+            Some(true) => "met",
+            Some(false) => "MISSED",
+            None => "not measured",
+        };
+        format!("{name:42} {target:>12} {measured:>12}  {verdict}\n")
+    }
+}
+
+fn time(name: &'static str, sorted: &[Duration], part: f64, most: Duration) -> Figure {
+    let ms = |time: Duration| format!("{} ms", time.as_millis());
+    let value = quantile(sorted, part);
+    let measured = !sorted.is_empty();
+    Figure {
+        name,
+        target: format!("<= {}", ms(most)),
+        measured: if measured { ms(value) } else { "-".to_owned() },
+        met: measured.then_some(value <= most),
+    }
+}
+
+fn count(name: &'static str, judged: bool, value: usize, most: usize) -> Figure {
+    let (target, measured) = (format!("<= {most}"), value.to_string());
+    Figure { name, target, measured, met: judged.then_some(value <= most) }
+}
+
+fn share(name: &'static str, unit: &str, value: f64, most: f64) -> Figure {
+    let measured = value > 0.0;
+    Figure {
+        name,
+        target: format!("<= {most} {unit}"),
+        measured: if measured { format!("{value:.1} {unit}") } else { "-".to_owned() },
+        met: measured.then_some(value <= most),
+    }
+}
+
+/// All figures of some runs; `takeovers` and `drains` are sorted.
+pub(super) fn figures(
+    outcomes: &[Outcome],
+    takeovers: &[Duration],
+    drains: &[Duration],
+    idle: Idle,
+) -> Vec<Figure> {
+    let judged: Vec<&Judgement> =
+        outcomes.iter().filter_map(|outcome| outcome.judgement.as_ref().ok()).collect();
+    let any = !judged.is_empty();
+    let sum = |of: fn(&Figures) -> usize| judged.iter().map(|judged| of(&judged.figures)).sum();
+    let broken = |law: Law| {
+        let all = judged.iter().flat_map(|judged| &judged.violations);
+        all.filter(|violation| violation.law == law).count()
+    };
+    let drained = !drains.is_empty();
+    let recoveries = |of_backlog: bool| {
+        let backlog = Cell::Backlog.name();
+        let chosen = outcomes.iter().filter(|outcome| (outcome.name == backlog) == of_backlog);
+        let mut times: Vec<_> = chosen.filter_map(|outcome| outcome.recovery).collect();
+        times.sort();
+        times
+    };
+    vec![
+        time("takeover after a kill, p50", takeovers, 0.5, TAKEOVER_P50),
+        time("takeover after a kill, p99", takeovers, 0.99, TAKEOVER_P99),
+        time("drain under load", drains, 1.0, DRAIN),
+        time("full redundancy after a storage fault", &recoveries(false), 1.0, RECOVERY),
+        time("full redundancy, 100,000 queued messages", &recoveries(true), 1.0, RECOVERY),
+        count("drains that refused mail beyond 421", drained, broken(Law::Drain), 0),
+        count("accepted recipients lost", any, sum(|figures| figures.lost), 0),
+        count(
+            "duplicates, of transactions in flight",
+            any,
+            sum(|figures| figures.duplicates),
+            sum(|figures| figures.in_flight),
+        ),
+        count("duplicates that no fault explains", any, broken(Law::NoDuplicates), 0),
+        count("accounting rows missing", any, sum(|figures| figures.rows_missing), 0),
+        count("accounting rows twice", any, sum(|figures| figures.rows_twice), 0),
+        count("limits exceeded", any, broken(Law::Limits), 0),
+        share("idle node, of one core", "%", idle.cpu_percent, IDLE_CPU_PERCENT),
+        share("idle node, memory", "MiB", idle.rss_mib, IDLE_RSS_MIB),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_figure_is_met_missed_or_not_measured() {
+        let times = [1400, 1600].map(Duration::from_millis);
+        let met = |sorted: &[Duration], part| time("t", sorted, part, TAKEOVER_P50).met;
+        assert_eq!(
+            (met(&times, 0.5), met(&times, 0.99), met(&[], 0.5)),
+            (Some(true), Some(false), None)
+        );
+        assert_eq!(count("lost", true, 1, 0).met, Some(false));
+        let none = figures(&[], &[], &[], Idle::default());
+        assert!(none.iter().all(|figure| figure.met.is_none()));
+        assert!(none[0].line().ends_with("not measured\n"));
+    }
+}

@@ -1,0 +1,138 @@
+//! The storage matrix: damaged files, and snapshots that are interrupted.
+//!
+//! Every cell fills a paused queue, injects one fault, and then delivers the queue.
+
+mod files;
+mod replicated;
+mod single;
+mod snapshot;
+mod stage;
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use tokio::time::{Instant, timeout};
+
+pub use self::files::{Fault, File};
+pub use self::snapshot::{Interruption, Phase, Role, Signal};
+use self::stage::Stage;
+use super::Outcome;
+use crate::invariants::Judgement;
+
+/// Messages in a cell that damages a file. Half of them are delivered before the damage.
+const MESSAGES: u32 = 400;
+/// Queued messages of [`Cell::Backlog`].
+const BACKLOG: u32 = 100_000;
+/// A cell that takes longer has failed. Every wait within a cell has a shorter limit.
+const TIME_LIMIT: Duration = Duration::from_secs(3600);
+
+/// One run of the matrix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cell {
+    /// A file of a single node is damaged.
+    Single(File, Fault),
+    /// A file of one node of three is damaged.
+    Replicated(File, Fault),
+    /// A node ends while a snapshot is sent or installed.
+    Snapshot(Interruption),
+    /// One node of three must be refilled with 100,000 queued messages.
+    Backlog,
+}
+
+impl Cell {
+    /// All cells, in the order in which they run.
+    #[must_use]
+    pub fn all() -> Vec<Self> {
+        let damage = File::ALL.into_iter().flat_map(|file| Fault::ALL.map(|fault| (file, fault)));
+        let damage = damage.flat_map(|(f, d)| [Self::Single(f, d), Self::Replicated(f, d)]);
+        damage.chain(Interruption::all().map(Self::Snapshot)).chain([Self::Backlog]).collect()
+    }
+
+    /// Its name on the command line and in the report.
+    #[must_use]
+    pub fn name(self) -> String {
+        match self {
+            Self::Single(file, fault) => format!("storage-{}-{}-one", file.name(), fault.name()),
+            Self::Replicated(file, fault) => {
+                format!("storage-{}-{}-three", file.name(), fault.name())
+            }
+            Self::Snapshot(interruption) => format!("snapshot-{}", interruption.name()),
+            Self::Backlog => "backlog-rebuild".to_owned(),
+        }
+    }
+
+    /// One line that says what it does.
+    #[must_use]
+    pub fn about(self) -> String {
+        match self {
+            Self::Single(file, fault) => {
+                format!("{} {} of a single node", fault.about(), file.about())
+            }
+            Self::Replicated(file, fault) => {
+                format!("{} {} of one node of three", fault.about(), file.about())
+            }
+            Self::Snapshot(interruption) => interruption.about(),
+            Self::Backlog => "a node loses its store with 100,000 queued messages".to_owned(),
+        }
+    }
+
+    /// Runs the cell. The seed chooses message sizes, and which table file is damaged. The nodes'
+    /// directories are kept when the cell fails.
+    pub async fn run(self, seed: u64) -> Outcome {
+        let (started, mut outcome) = (Instant::now(), Outcome::new(&self.name()));
+        let judged = Box::pin(self.run_in_directory(seed, &mut outcome.recovery)).await;
+        outcome.judgement = judged.map_err(|error| format!("{error:#}"));
+        outcome.took = started.elapsed();
+        outcome
+    }
+
+    async fn run_in_directory(
+        self,
+        seed: u64,
+        recovery: &mut Option<Duration>,
+    ) -> Result<Judgement> {
+        let directory = super::directory(&self.name())?;
+        let see = || format!("see {}", directory.display());
+        let mut stage = Stage::start(self, &directory, seed).await.with_context(see)?;
+        let judged = timeout(TIME_LIMIT, self.inject(&mut stage)).await;
+        *recovery = stage.recovery;
+        drop(stage);
+        let judgement = judged.context("the cell did not end").flatten().with_context(see)?;
+        if judgement.violations.is_empty() {
+            std::fs::remove_dir_all(&directory)?;
+        }
+        Ok(judgement)
+    }
+
+    async fn inject(self, stage: &mut Stage) -> Result<Judgement> {
+        match self {
+            Self::Single(file, fault) => {
+                stage.fill_half_delivered(MESSAGES).await?;
+                single::run(stage, file, fault).await
+            }
+            Self::Replicated(file, fault) => {
+                stage.fill_half_delivered(MESSAGES).await?;
+                replicated::run(stage, file, fault).await
+            }
+            Self::Snapshot(interruption) => snapshot::run(stage, interruption).await,
+            Self::Backlog => {
+                stage.fill(BACKLOG, 2_000, 96).await?;
+                replicated::run(stage, File::Manifest, Fault::Delete).await
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_name_selects_one_cell() {
+        let names: Vec<_> = Cell::all().into_iter().map(Cell::name).collect();
+        assert_eq!(names.len(), 10 * 4 * 2 + 3 * 4 * 2 + 1);
+        for name in &names {
+            assert_eq!(names.iter().filter(|other| other.contains(name)).count(), 1, "{name}");
+        }
+    }
+}
