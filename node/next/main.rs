@@ -1,4 +1,5 @@
-//! `mtad-next`: `mtad` as it will be when there is one more format. Tests upgrade a cluster to it.
+//! `mtad-next`: `mtad` built with one additional format version. Tests use it as the target of a
+//! cluster upgrade.
 
 #[path = "../src/main.rs"]
 mod mtad;

@@ -10,14 +10,14 @@ use convoy_config as config;
 use convoy_node::runtime;
 use convoy_state::format::FORMATS;
 
-/// For RocksDB, too.
+/// jemalloc is the global allocator, and RocksDB uses it too.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// A node of a Convoy mail transfer cluster.
 ///
-/// Reads a configuration in PowerMTA's language and runs in the foreground until SIGTERM or
-/// SIGINT. SIGHUP reads the configuration again; `mtactl` administers the running node.
+/// Reads a configuration file in PowerMTA's syntax and runs in the foreground until SIGTERM or
+/// SIGINT. SIGHUP reloads the configuration. Use `mtactl` to administer the running node.
 #[derive(Debug, Parser)]
 #[command(name = "mtad", version = VERSION, long_version = LONG_VERSION.as_str(), max_term_width = 100,
     after_help = EXAMPLES)]
@@ -26,46 +26,47 @@ struct Arguments {
     #[arg(long, value_name = "FILE", default_value = "/etc/convoy/config")]
     config: PathBuf,
 
-    /// Become a member of a cluster through this member of it, then run. A node that is a member
-    /// already just runs. MTAD_JOIN sets it too.
+    /// Join the cluster through the member at this address, then run. Ignored if the node is
+    /// already a member. Can also be set with MTAD_JOIN.
     #[arg(long, value_name = "HOST:PORT", env = "MTAD_JOIN", hide_env = true)]
     join: Option<String>,
 
-    /// What `mtactl cluster token` printed, for --join. MTAD_TOKEN sets it too, and is not seen in
-    /// the list of processes.
+    /// Join token for --join, as printed by `mtactl cluster token`. Can also be set with
+    /// MTAD_TOKEN, which keeps it out of the process list.
     #[arg(long, value_name = "TOKEN", env = "MTAD_TOKEN", hide_env = true)]
     token: Option<String>,
 
-    /// All other nodes of the cluster are lost for good, with their disks: let this one, which must
-    /// not run, go on without them, and exit.
+    /// Force a new cluster from this node alone, and exit. Use only if all other nodes and their
+    /// disks are permanently lost. This node must be stopped.
     #[arg(long, conflicts_with_all = ["check_config", "split_config"])]
     others_are_lost: bool,
 
-    /// Recover what can be read of a damaged store, keep a copy of it, report the losses, and exit.
-    /// The node must not run. A member of a cluster needs no salvage: it repairs itself.
+    /// Recover the readable data from a damaged store, keep a copy of the damaged store, report the
+    /// losses, and exit. The node must be stopped. A cluster member does not need this, because it
+    /// repairs itself.
     #[arg(long, conflicts_with_all = ["check_config", "split_config"])]
     salvage: bool,
 
-    /// Check a configuration and the files it names, show every error, and exit.
+    /// Check a configuration file and the files that it references, show every error, and exit.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "list_ciphers", "describe",
         "manual", "split_config"])]
     check_config: Option<PathBuf>,
 
-    /// With --check-config: the configuration that the nodes of a cluster share.
+    /// With --check-config: the shared cluster configuration to check it with.
     #[arg(long, value_name = "FILE", requires = "check_config")]
     shared: Option<PathBuf>,
 
-    /// Make two configurations out of one, node.conf for this node and cluster.conf for
-    /// `mtactl config push`, check them, and exit.
+    /// Split a configuration into node.conf for this node and cluster.conf for `mtactl config
+    /// push`, check both, and exit.
     #[arg(long, value_name = "FILE", requires = "out", conflicts_with_all = ["config",
         "list_ciphers", "describe", "manual"])]
     split_config: Option<PathBuf>,
 
-    /// With --split-config: the directory to write into. Nothing in it is overwritten.
+    /// With --split-config: the output directory. Existing files are never overwritten.
     #[arg(long, value_name = "DIR", requires = "split_config")]
     out: Option<PathBuf>,
 
-    /// Show which ciphers an OpenSSL cipher string selects here, and exit.
+    /// List the supported ciphers that an OpenSSL cipher string selects, and exit.
     #[arg(long, value_name = "STRING", exclusive = true)]
     list_ciphers: Option<String>,
 
@@ -91,23 +92,24 @@ const EXAMPLES: &str = "Examples:
 Exit status: 0 when all went well, 1 for a configuration that is refused or a node that cannot
 run, 2 for wrong arguments.";
 
-/// What `--version` says besides the name: with the formats that the program reads, so that it is
-/// known before an upgrade whether there is a way back; and with the profile that makes it fast.
+/// The text of `--version`. It lists the formats that this binary can read, so that an operator
+/// knows before an upgrade whether a rollback is possible, and the PGO profile that it was built
+/// with.
 static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
     let profile = convoy_proto::PROFILE.unwrap_or("none");
     format!("{VERSION}\nreads {FORMATS}\nprofile {profile}")
 });
 
-/// A page of the manual.
+/// A manual page.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Page {
-    /// mtad.conf(5): every directive.
+    /// mtad.conf(5): all configuration directives.
     Conf,
-    /// mtad(8): this program.
+    /// mtad(8): the server and its options.
     Program,
 }
 
-// `next/main.rs` calls it, too.
+// Visible to the crate because `mtad-next` also calls it.
 pub(crate) fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let done = if let Some(file) = arguments.check_config {

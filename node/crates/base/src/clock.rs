@@ -1,8 +1,8 @@
-//! The only place that reads a clock.
+//! Wall-clock and monotonic time. This is the only module that reads a clock.
 //!
-//! Pure modules take the time as an argument; drivers and proposers ask here. Wall-clock time is
-//! what is stored, shown and replicated ([`Timestamp`]); [`Instant`] is monotonic, for deadlines
-//! inside one process.
+//! Pure modules take the time as an argument; I/O drivers and Raft proposers get it from here.
+//! Wall-clock time ([`Timestamp`]) is stored, displayed and replicated. [`Instant`] is monotonic
+//! and is used for deadlines within one process.
 
 pub mod lazy_timer;
 
@@ -17,7 +17,7 @@ pub use std::time::Instant;
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
-    /// The wall-clock time now. A clock before 1970 reads as the epoch.
+    /// The current wall-clock time. A system clock set before 1970 yields the epoch.
     #[must_use]
     #[expect(clippy::disallowed_methods, reason = "this module owns the clocks")]
     pub fn now() -> Self {
@@ -38,13 +38,13 @@ impl Timestamp {
         self.0 / 1000
     }
 
-    /// How long ago `earlier` was; zero when it lies in the future.
+    /// The time elapsed from `earlier` to `self`, or zero if `earlier` is the later of the two.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
 
-    /// The day in the local time zone, counted from 1970.
+    /// The day number in the local time zone, counted from 1970-01-01.
     #[must_use]
     pub fn local_day(self) -> u32 {
         let offset_s = i64::from(self.local().offset().seconds());
@@ -52,7 +52,8 @@ impl Timestamp {
         u32::try_from(seconds.div_euclid(86_400)).unwrap_or_default()
     }
 
-    /// Reads `YYYY-MM-DD HH:MM:SS` in the local time zone. None for other texts, and before 1970.
+    /// Parses `YYYY-MM-DD HH:MM:SS` in the local time zone. Returns `None` for any other format and
+    /// for times before 1970.
     #[must_use]
     pub fn parse_local(text: &str) -> Option<Self> {
         let civil = jiff::civil::DateTime::strptime("%Y-%m-%d %H:%M:%S", text).ok()?;
@@ -60,7 +61,7 @@ impl Timestamp {
         u64::try_from(zoned.timestamp().as_millisecond()).ok().map(Self)
     }
 
-    /// The same instant in the local time zone, for files and people.
+    /// Converts to the local time zone, for log files and display.
     #[must_use]
     pub fn local(self) -> jiff::ZonedDateTime {
         let millis = i64::try_from(self.0).unwrap_or(i64::MAX);
@@ -86,14 +87,14 @@ impl Sub<Duration> for Timestamp {
     }
 }
 
-/// `YYYY-MM-DD HH:MM:SS±ZZZZ` in the local zone, as accounting files print it.
+/// Formats as `YYYY-MM-DD HH:MM:SS±ZZZZ` in the local time zone, as in accounting files.
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.local().strftime("%Y-%m-%d %H:%M:%S%z"))
     }
 }
 
-/// Monotonic time now. Follows tokio's clock, so that paused time works in tests.
+/// The current monotonic time. It comes from tokio's clock, so that tests can pause time.
 #[must_use]
 pub fn monotonic() -> Instant {
     tokio::time::Instant::now().into_std()

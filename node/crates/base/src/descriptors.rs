@@ -1,13 +1,13 @@
-//! The budget of file descriptors.
+//! The file descriptor budget.
 //!
-//! A store that cannot open a file stops the node, so the limit on open files (`RLIMIT_NOFILE`) is
-//! split at the start: a reserve for the store, a reserve for the process itself, and a pool for
-//! everything whose number depends on clients or on the mail. Such a [`Consumer`] holds a [`Lease`]
-//! for as long as it has descriptors open. Each consumer has a small part of the pool to itself, so
-//! that none can starve another; the rest is shared.
+//! The node stops if its store cannot open a file, so the open file limit (`RLIMIT_NOFILE`) is
+//! split at startup into a reserve for the store, a reserve for the process itself, and a pool for
+//! all descriptors whose number depends on clients or mail volume. A [`Consumer`] of the pool holds
+//! a [`Lease`] while it has descriptors open. Each consumer has a small guaranteed share of the
+//! pool, so that no consumer can starve another; the rest is shared.
 //!
-//! The limit belongs to the process, so there is one pool per process. Until [`install`] is called,
-//! every lease is granted.
+//! The limit is per process, so there is one pool per process. Until [`install`] is called, every
+//! lease is granted.
 
 mod budget;
 
@@ -20,25 +20,25 @@ pub use self::budget::{Budget, Consumer};
 
 static POOL: OnceLock<Pool> = OnceLock::new();
 
-/// The right to keep the descriptors of one connection, look-up or program open. Dropping the lease
-/// returns them to the pool.
+/// Permission to keep open the descriptors of one connection, DNS lookup or child process. Dropping
+/// the lease returns them to the pool.
 #[derive(Debug, Default)]
 pub struct Lease {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-/// Puts a budget into force for the rest of the life of the process. A second call has no effect.
+/// Installs the budget for the lifetime of the process. Later calls have no effect.
 pub fn install(budget: Budget) {
     POOL.get_or_init(|| Pool::new(budget));
 }
 
-/// The budget in force.
+/// The installed budget, if any.
 #[must_use]
 pub fn budget() -> Option<Budget> {
     POOL.get().map(|pool| pool.budget)
 }
 
-/// A lease, or `None` when the pool is exhausted for this consumer.
+/// Acquires a lease without waiting. Returns `None` if the pool has nothing left for this consumer.
 #[must_use]
 pub fn try_lease(consumer: Consumer) -> Option<Lease> {
     POOL.get().map_or_else(|| Some(Lease::default()), |pool| pool.try_lease(consumer))
@@ -60,12 +60,12 @@ pub fn shortages(consumer: Consumer) -> u64 {
 
 struct Pool {
     budget: Budget,
-    /// In the order of [`Consumer::ALL`].
+    /// One share per consumer, in the order of [`Consumer::ALL`].
     shares: [Share; Consumer::ALL.len()],
     shared: Arc<Semaphore>,
 }
 
-/// The part of the pool that belongs to one consumer.
+/// The guaranteed share of the pool for one consumer.
 struct Share {
     own: Arc<Semaphore>,
     shortages: AtomicU64,
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_waiting_consumer_gets_what_another_one_returns() {
+    async fn a_waiting_consumer_gets_a_lease_released_by_another() {
         let pool = Pool::new(Budget::new(256, 30));
         let mut clients = exhaust(&pool, Consumer::Inbound);
         let _sessions = exhaust(&pool, Consumer::Outbound);

@@ -1,4 +1,4 @@
-//! Names of things that travel between modules and nodes.
+//! Identifiers that are passed between modules and between nodes.
 
 mod peer;
 
@@ -8,19 +8,19 @@ use std::str::FromStr;
 pub use self::peer::{Peer, Role, UnknownRole};
 use crate::clock::Timestamp;
 
-/// A Raft group of the cluster.
+/// The id of a Raft group in the cluster.
 ///
-/// Group 0 is `meta` (membership, placement, operator's switches), group 1 the accounting group,
-/// and the queue's partitions follow.
+/// Group 0 is `meta` (membership, placement and pause rules), group 1 is the accounting group, and
+/// the queue partitions follow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupId(pub u32);
 
 impl GroupId {
-    /// Membership, placement, paused queues and jobs.
+    /// The meta group: membership, placement, paused queues and paused jobs.
     pub const META: Self = Self(0);
-    /// Accounting batches; its leader is the collector.
+    /// The group that holds accounting batches. Its leader is the collector.
     pub const ACCOUNTING: Self = Self(1);
-    /// The first partition of the queue.
+    /// The group number of the first queue partition.
     pub const FIRST_PARTITION: u32 = 2;
 
     /// The n-th partition of the queue, counted from 0.
@@ -29,7 +29,7 @@ impl GroupId {
         Self(Self::FIRST_PARTITION + n)
     }
 
-    /// True for groups that hold messages.
+    /// Whether this group is a queue partition, and so holds messages.
     #[must_use]
     pub const fn is_partition(self) -> bool {
         self.0 >= Self::FIRST_PARTITION
@@ -46,7 +46,7 @@ impl fmt::Display for GroupId {
     }
 }
 
-/// A node of the cluster. A wiped disk comes back under a new number.
+/// The id of a cluster node. A node whose disk was wiped rejoins under a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u64);
 
@@ -56,18 +56,18 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// A message, from reception to its last accounting row.
+/// The id of a message, used from reception to its last accounting row.
 ///
-/// 48 bits of milliseconds and 80 random bits, printed as 26 characters of Crockford's base32 (the
-/// form of a ULID), so that ids sort by time of reception. It is drawn when the message is
-/// received and is also the token by which a repeated proposal is recognised.
+/// It has the form of a ULID: a 48-bit timestamp in milliseconds and 80 random bits, printed as 26
+/// characters of Crockford's base32, so that ids sort by reception time. It is generated on
+/// reception and also serves as the deduplication key for retried Raft proposals.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageId(pub u128);
 
 const BASE32: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 
 impl MessageId {
-    /// A new id: `at` for its time, `random` for its low 80 bits.
+    /// Builds an id from the timestamp `at` and the low 80 bits of `random`.
     #[must_use]
     pub const fn new(at: Timestamp, random: u128) -> Self {
         Self((((at.as_millis() & 0xffff_ffff_ffff) as u128) << 80) | (random & ((1 << 80) - 1)))
@@ -102,9 +102,9 @@ impl fmt::Debug for MessageId {
     }
 }
 
-/// The text is not a message id.
+/// The error returned when a string is not a valid message id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a message id has 26 characters out of 0-9 and A-Z without I, L, O, U")]
+#[error("a message id has 26 characters from 0-9 and A-Z, excluding I, L, O and U")]
 pub struct InvalidMessageId;
 
 impl FromStr for MessageId {
@@ -127,7 +127,8 @@ impl FromStr for MessageId {
     }
 }
 
-/// Where a message stands in the store: the log entry that brought it, and its place therein.
+/// The location of a message in the store: the Raft log entry that added it, and its position
+/// within that entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Locator {
     /// The partition that holds the message.
@@ -147,13 +148,13 @@ impl fmt::Display for Locator {
 /// The name of a queue: `domain/vmta`, lower case.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueueName {
-    /// Recipient domain in A-label form, or the rollup name that `queue-to` gave.
+    /// The recipient domain in A-label form, or the rollup name set by `queue-to`.
     pub domain: String,
     /// Name of the virtual MTA; `{default}` when none was chosen.
     pub vmta: String,
 }
 
-/// The virtual MTA of messages for which none was chosen.
+/// The virtual MTA name used for messages that have not been assigned one.
 pub const DEFAULT_VMTA: &str = "{default}";
 
 impl fmt::Display for QueueName {
@@ -162,7 +163,7 @@ impl fmt::Display for QueueName {
     }
 }
 
-/// `domain/vmta`, or a domain alone for the default virtual MTA.
+/// Parses `domain/vmta`. A domain alone selects the default virtual MTA.
 impl FromStr for QueueName {
     type Err = std::convert::Infallible;
 
@@ -177,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn message_ids_read_back() {
+    fn message_ids_round_trip() {
         for value in [0, 1, u128::MAX, 0x0123_4567_89ab_cdef_0123_4567_89ab_cdef] {
             let id = MessageId(value);
             assert_eq!(id.to_string().parse(), Ok(id));

@@ -6,7 +6,7 @@ pub mod id;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
-/// Version of the program.
+/// The Convoy version.
 pub const VERSION: &str = if cfg!(feature = "next-format") {
     concat!(env!("CARGO_PKG_VERSION"), "+next")
 } else {

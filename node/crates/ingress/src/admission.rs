@@ -1,7 +1,7 @@
-//! Who may come in and how much may be in memory: permits for connections and handshakes, and the
-//! bytes of messages that are received and not stored yet.
+//! Admission control: permits for connections and TLS handshakes, and a limit on the bytes of
+//! messages that have been received but not yet stored.
 //!
-//! Everything taken here is given back by dropping what stands for it.
+//! Every permit and lease is released when its guard is dropped.
 
 pub(crate) mod allocator_purge;
 pub(crate) mod fair_semaphore;
@@ -23,22 +23,26 @@ use tokio::time::{sleep, timeout_at};
 use self::fair_semaphore::Turns;
 use crate::metrics::Counters;
 
-/// TLS handshakes with clients at the same time: they cost the most processor time that a stranger
-/// can ask for.
+/// Maximum concurrent TLS handshakes with clients. A handshake is the most CPU-intensive work that
+/// an untrusted client can trigger.
 const MAX_HANDSHAKES: usize = 256;
-/// Those with one client, who may be a load balancer or a network behind one address.
+/// Maximum concurrent TLS handshakes per client. It is generous because one address may be a load
+/// balancer or a whole network.
 const MAX_HANDSHAKES_OF_CLIENT: usize = MAX_HANDSHAKES / 2;
 
-/// Texts of which so much has come wait for each other when memory is scarce.
+/// A message counts as large once this many bytes have arrived. Large messages are throttled when
+/// memory is scarce.
 const LONG_BYTES: u64 = 128 << 10;
-/// So many of them go on then.
+/// The number of lanes: permits that let a large message continue to be read while memory is
+/// scarce.
 const LANES: usize = 4;
-/// A text that is still being read after so long in a lane has a slow client.
+/// A client counts as slow if its message is still being read after holding a lane this long.
 const SLOW: Duration = Duration::from_millis(500);
-/// Between two looks of one that waits at whether memory is still scarce.
+/// How often a throttled connection checks whether memory is still scarce.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Under which address a client's limits are kept: whoever has one of IPv6 has all of its network.
+/// The key under which per-client limits are tracked: the IPv4 address, or the /64 prefix for IPv6,
+/// since one client typically controls the whole prefix.
 pub(crate) fn network_of(client: IpAddr) -> IpAddr {
     match client {
         IpAddr::V4(_) => client,
@@ -68,7 +72,7 @@ impl Admission {
         }
     }
 
-    /// A place for one connection, unless `total_max` are open.
+    /// Acquires a connection permit, unless `total_max` connections are already open.
     pub(crate) fn connection(&self, total_max: u32) -> Option<ConnectionPermit> {
         let (counters, grouped) = (&self.counters, &self.grouped);
         let permit = || ConnectionPermit {
@@ -80,12 +84,13 @@ impl Admission {
         self.counters.open_connection(u64::from(total_max)).then(permit)
     }
 
-    /// An empty lease of message bytes.
+    /// Creates a lease that holds no message bytes yet.
     pub(crate) fn lease(&self) -> ByteLease {
         ByteLease { total: Arc::clone(&self.in_flight), held_bytes: 0, lane: Lane::Unasked }
     }
 
-    /// Resolves when a long text is read while memory is scarce, or was since the last call.
+    /// Resolves when a large message is read while memory is scarce, or immediately if that has
+    /// happened since the last call.
     pub(crate) async fn crowded(&self) {
         self.in_flight.crowded.notified().await;
     }
@@ -95,11 +100,11 @@ impl Admission {
     }
 }
 
-/// Open connections by `<source-group>`; groups without any are not in it.
+/// The number of open connections per `<source-group>`. Groups without connections have no entry.
 #[derive(Default)]
 struct Grouped(Mutex<HashMap<String, u32>>);
 
-/// One open connection.
+/// The permit held by one open connection.
 pub(crate) struct ConnectionPermit {
     counters: Arc<Counters>,
     grouped: Arc<Grouped>,
@@ -108,14 +113,14 @@ pub(crate) struct ConnectionPermit {
 }
 
 impl ConnectionPermit {
-    /// Keeps the lease of the connection's socket until the connection ends.
+    /// Attaches the socket's file descriptor lease, so that it is held until the connection ends.
     pub(crate) fn with(mut self, descriptor: Lease) -> Self {
         self.descriptor = descriptor;
         self
     }
 
-    /// Counts the connection in the group of its source, if it has one. False when there is no room: in
-    /// the group, or beside what is kept free for others.
+    /// Counts the connection against its source's group, if any. Returns false if that group is
+    /// full, or if the only free slots are reserved for other groups.
     pub(crate) fn join(
         &mut self,
         groups: &HashMap<String, SourceGroup>,
@@ -136,7 +141,8 @@ impl ConnectionPermit {
     }
 }
 
-/// May a connection of the group `own` stay, which is one of `all` that are open?
+/// Whether a new connection in group `own` may stay open. `all` is the number of open connections,
+/// including the new one.
 fn has_room(
     groups: &HashMap<String, SourceGroup>,
     own: Option<&str>,
@@ -151,7 +157,7 @@ fn has_room(
     let kept_free: u64 = others
         .map(|(name, group)| u64::from(group.reserved_smtp_in.saturating_sub(count(name))))
         .sum();
-    // Who takes what is kept free for his own group takes nothing from others.
+    // A connection within its own group's reservation takes no slot from other groups.
     let is_due = own.is_some_and(|own| {
         groups.get(own).is_some_and(|group| count(own) < group.reserved_smtp_in)
     });
@@ -173,17 +179,17 @@ impl Drop for ConnectionPermit {
     }
 }
 
-/// Messages of all connections that are received and not stored yet.
+/// Accounting for messages that have been received but not yet stored, across all connections.
 struct InFlight {
     bytes: AtomicU64,
     lanes: Arc<Semaphore>,
     crowded: Notify,
 }
 
-/// The right of a long text to go on while memory is scarce.
+/// A large message's claim to a lane, the permit to continue reading while memory is scarce.
 enum Lane {
     Unasked,
-    /// It is waited for until then, however often.
+    /// Waiting for a lane until this deadline, which is shared by all waits for the same message.
     Wanted(Instant),
     Held {
         _permit: OwnedSemaphorePermit,
@@ -191,7 +197,7 @@ enum Lane {
     },
 }
 
-/// Message bytes that one connection or one submission has in memory.
+/// A reservation for the message bytes that one connection or submission holds in memory.
 pub(crate) struct ByteLease {
     total: Arc<InFlight>,
     held_bytes: u64,
@@ -203,8 +209,8 @@ impl ByteLease {
         self.held_bytes
     }
 
-    /// Makes the lease stand for `bytes`. False when more was asked for and the total would exceed
-    /// `max_total`: then it stands for what it stood for before.
+    /// Resizes the lease to `bytes`. Returns false and leaves the lease unchanged if growing it
+    /// would take the total over `max_total`.
     pub(crate) fn resize(&mut self, bytes: u64, max_total: u64) -> bool {
         if let Some(more) = bytes.checked_sub(self.held_bytes) {
             let before = self.total.bytes.fetch_add(more, Ordering::AcqRel);
@@ -222,10 +228,13 @@ impl ByteLease {
         true
     }
 
-    /// Waits until more of the text should be read. Many long ones that grow side by side would reach
-    /// `max_total` before any is complete, and be sent in vain. So from an eighth of it on only a few go on,
-    /// in the order in which they asked. Up to half of it, a slow one goes on without its lane. Beyond
-    /// that all lanes may be slow: after `patience` a text goes on anyway.
+    /// Applies backpressure: waits until more message data should be read.
+    ///
+    /// Many large messages growing in parallel would reach `max_total` before any of them is
+    /// complete, and all would have to be sent again. So once an eighth of `max_total` is in use,
+    /// only the few messages that hold a lane continue, in FIFO order. While less than half is in
+    /// use, a slow client releases its lane and continues without it. Above that, slow clients may
+    /// hold all lanes, so a waiting message continues anyway after `max_wait`.
     pub(crate) async fn give_way(&mut self, max_total: u64, patience: Duration) {
         let InFlight { bytes, lanes, crowded } = &*self.total;
         let is_scarce = || bytes.load(Ordering::Acquire) > max_total / 8;
@@ -293,36 +302,36 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn long_texts_go_on_by_turns_while_memory_is_scarce() {
+    async fn large_messages_get_lanes_in_fifo_order_while_memory_is_scarce() {
         let admission = Admission::new(Arc::default());
         let mut ahead = take_all_lanes(&admission);
         let mut next = holding(&admission, LONG_BYTES);
         let mut waiting = pin!(next.give_way(MAX, HOUR));
         assert!(waiting.as_mut().now_or_never().is_none());
-        assert!(goes_on(&mut ahead[0]), "a lane is kept");
-        assert!(goes_on(&mut holding(&admission, LONG_BYTES - 1)), "short ones need none");
-        // Its client has given the message up.
+        assert!(goes_on(&mut ahead[0]), "a message keeps its lane");
+        assert!(goes_on(&mut holding(&admission, LONG_BYTES - 1)), "small messages need no lane");
+        // The client holding the first lane abandons its message.
         ahead[0].resize(0, MAX);
-        assert!(!goes_on(&mut holding(&admission, LONG_BYTES)), "another one asked before");
+        assert!(!goes_on(&mut holding(&admission, LONG_BYTES)), "an earlier waiter gets the lane first");
         assert!(waiting.now_or_never().is_some());
     }
 
     #[tokio::test]
-    async fn a_slow_text_leaves_its_lane_to_the_next_one_while_there_is_room() {
+    async fn a_slow_client_releases_its_lane_while_under_half_the_limit() {
         for (others_bytes, expected) in [(0, true), (MAX / 2, false)] {
             let admission = Admission::new(Arc::default());
             let mut ahead = take_all_lanes(&admission);
             let _others = holding(&admission, others_bytes);
-            let Lane::Held { since, .. } = &mut ahead[0].lane else { panic!("it has no lane") };
+            let Lane::Held { since, .. } = &mut ahead[0].lane else { panic!("the lease holds no lane") };
             *since -= 2 * SLOW;
             assert!(goes_on(&mut ahead[0]));
             assert_eq!(goes_on(&mut holding(&admission, LONG_BYTES)), expected, "{others_bytes}");
-            assert!(goes_on(&mut ahead[0]), "it does not wait again");
+            assert!(goes_on(&mut ahead[0]), "the slow client does not wait again");
         }
     }
 
     #[tokio::test]
-    async fn slow_clients_hold_a_text_up_once() {
+    async fn a_message_waits_for_slow_clients_only_once() {
         let admission = Admission::new(Arc::default());
         let _slow = take_all_lanes(&admission);
         let mut next = holding(&admission, LONG_BYTES);
@@ -331,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_permit_is_free_again_when_its_connection_ends() {
+    fn a_permit_is_released_when_its_connection_ends() {
         let counters = Arc::new(Counters::default());
         let admission = Admission::new(Arc::clone(&counters));
         let first = admission.connection(2).unwrap();
@@ -345,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_have_limits_and_places_that_nobody_else_gets() {
+    fn source_groups_have_limits_and_reserved_slots() {
         let group = |max_smtp_in, reserved_smtp_in| SourceGroup { max_smtp_in, reserved_smtp_in };
         let groups = HashMap::from([
             ("big".to_owned(), group(Some(2), 0)),
@@ -359,9 +368,9 @@ mod tests {
         let [one, _two] = [enter(Some("big")).unwrap(), enter(Some("big")).unwrap()];
         assert!(enter(Some("big")).is_none(), "the group is full");
         let stranger = enter(None).unwrap();
-        assert!(enter(None).is_none(), "the other two places are kept free");
+        assert!(enter(None).is_none(), "the remaining two slots are reserved");
         let _vips = [enter(Some("vip")).unwrap(), enter(Some("vip")).unwrap()];
-        assert!(enter(Some("vip")).is_none(), "there is no place at all");
+        assert!(enter(Some("vip")).is_none(), "all slots are in use");
         drop((one, stranger));
         assert!(enter(Some("vip")).is_some() && enter(Some("big")).is_some());
         let figures = admission.counters.figures();
@@ -381,6 +390,6 @@ mod tests {
         assert!(other.resize(90, 100));
         drop(other);
         assert_eq!(admission.bytes_in_flight(), 10);
-        assert!(one.resize(10, 5), "what is held already needs no room");
+        assert!(one.resize(10, 5), "shrinking or keeping a lease always succeeds");
     }
 }

@@ -1,4 +1,5 @@
-//! What all connections share, and how a message gets from them into the queue.
+//! The context shared by all inbound connections, and the submission path from a connection to the
+//! queue.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -30,12 +31,13 @@ use crate::submission::vmta::Rounds;
 use crate::submission::warm_up::WarmUp;
 use crate::submission::{Passage, Reception, pseudo_queues};
 
-/// How long commits may take.
+/// Timeouts for committing a message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Patience {
-    /// After this time, a client that gave up and comes again is recognised.
+    /// After this time, the submission is recorded as pending, so that a client that gives up and
+    /// retries is recognised.
     pub(crate) slow: Duration,
-    /// After this time more, the client is told to try again.
+    /// After this additional time, the client gets a temporary error.
     pub(crate) given_up: Duration,
 }
 
@@ -45,22 +47,23 @@ impl Default for Patience {
     }
 }
 
-/// What a listener and its connections are asked to do.
+/// The operating state of the listeners and their connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// The node is starting: new connections wait for their greeting.
     OnHold,
-    /// Serve.
+    /// Accept connections and mail normally.
     Running,
-    /// Finish transactions, then end; new connections are refused until further notice.
+    /// Close connections after their current transaction, and refuse new connections until the
+    /// state changes.
     Declining,
-    /// Finish transactions, then end.
+    /// Shutting down: close connections after their current transaction.
     Draining,
-    /// End now.
+    /// Close all connections immediately.
     Ending,
 }
 
-/// What all connections share.
+/// The state shared by all inbound connections.
 pub(crate) struct Shared {
     pub(crate) config: Arc<ArcSwap<Config>>,
     pub(crate) inbox: Arc<dyn Inbox>,
@@ -79,28 +82,31 @@ pub(crate) struct Shared {
     pub(crate) phase: watch::Receiver<Phase>,
     pub(crate) patience: Patience,
     connections: AtomicU64,
-    /// How often a configuration was put to use.
+    /// Incremented each time a configuration is applied.
     generation: AtomicU64,
-    /// Held while files are picked up.
+    /// Held while pickup files are being imported.
     pub(crate) picking_up: tokio::sync::Mutex<()>,
 }
 
-/// A message that the client has been told is stored, though it may not know yet.
+/// A stored message whose success reply may not have reached the client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Unconfirmed {
     pub(crate) fingerprint: Fingerprint,
     pub(crate) id: MessageId,
-    /// It came before, and other nodes may remember that.
+    /// Whether the message was submitted before, so that other nodes may have a deduplication entry
+    /// for it.
     pub(crate) repeated: bool,
-    /// Its text has a `Message-ID`: sent again, it is the same one.
+    /// Whether the message has a `Message-ID`, so that an identical resubmission can be treated as
+    /// a duplicate.
     pub(crate) is_named: bool,
 }
 
-/// The end of a submission.
+/// The result of a submission.
 pub(crate) enum Submitted {
-    /// Stored under this id; `unconfirmed` when a lost answer could be recognised later.
+    /// Stored under this id. `unconfirmed` is set if a retry after a lost reply could be
+    /// recognised.
     Stored { id: MessageId, unconfirmed: Option<Unconfirmed> },
-    /// Refused or unknown.
+    /// Rejected, or the outcome is unknown.
     Refused(Reply),
 }
 
@@ -137,7 +143,7 @@ impl Shared {
         }
     }
 
-    /// The names of this server, and those of the other members of its cluster.
+    /// The host names of this server and of the other cluster members.
     pub(crate) fn speakers(&self, config: &Config) -> Vec<String> {
         let members = self.members.borrow();
         let members = members.members.values().map(|member| &member.name);
@@ -145,18 +151,19 @@ impl Shared {
         server.local_names.iter().chain([&server.host_name]).chain(members).cloned().collect()
     }
 
-    /// Waits until the node has started, or stops.
+    /// Waits until the startup hold ends or the node stops.
     pub(crate) async fn hold_ended(&self) {
         let mut phase = self.phase.clone();
         let _stopped = phase.wait_for(|phase| *phase != Phase::OnHold).await.is_err();
     }
 
-    /// Are new connections refused for now?
+    /// Whether new connections are currently refused.
     pub(crate) fn declines(&self) -> bool {
         *self.phase.borrow() != Phase::Running
     }
 
-    /// Has a connection a place beside those of all `<source-group>`s, and in its own?
+    /// Counts the connection against its `<source-group>`. Returns false if that group is full or
+    /// the free slots are reserved for other groups.
     pub(crate) fn has_place(
         &self,
         listener: &SmtpListener,
@@ -172,12 +179,12 @@ impl Shared {
         permit.join(&config.source_groups, source.source_group.as_deref(), total_max)
     }
 
-    /// The number of the next connection, as logs show it.
+    /// Allocates the next connection number for the log.
     pub(crate) fn next_connection(&self) -> u64 {
         self.connections.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// What a session has to know before its next command.
+    /// The current load conditions, which a session needs before its next command.
     pub(crate) fn conditions(&self, config: &Config, settings: &SourceSettings) -> Conditions {
         let most = settings.share_of(config.server.max_bytes_in_flight);
         let full = self.admission.bytes_in_flight() >= most || self.memory.is_short();
@@ -187,18 +194,19 @@ impl Shared {
         }
     }
 
-    /// Another one than before means that a configuration is in force wholly that was not.
+    /// The configuration generation. A changed value means that a new configuration has been fully
+    /// applied.
     pub(crate) fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Listeners and certificates are those of the configuration.
+    /// Advances the generation, once listeners and certificates match the new configuration.
     pub(crate) fn reconfigured(&self) {
         self.generation.fetch_add(1, Ordering::Release);
     }
 
-    /// Stores a message. `lease` stands for its bytes until its commit is decided, even when the
-    /// client is gone by then.
+    /// Stores a message. `lease` accounts for its bytes until the commit succeeds or fails, even if
+    /// the client disconnects first.
     pub(crate) async fn submit(
         self: &Arc<Self>,
         config: &Config,
@@ -229,12 +237,13 @@ impl Shared {
             Err(reply) => return Submitted::Refused(reply),
         };
         self.place(config, &mut submission).await;
-        // On its own, so that a client that hangs up does not take the message with it half-way.
+        // Store in a separate task, so that a client disconnect does not cancel the commit halfway.
         let store = actix_rt::spawn(Arc::clone(self).store(submission, fingerprint, lease));
         match self.committed(store, fingerprint, is_named, id).await {
             Ok(()) => {
                 let repeated = known.is_some();
-                // Without a name it may be sent again on purpose.
+                // A message without a `Message-ID` may be sent again deliberately, so it is not
+                // deduplicated.
                 let unconfirmed =
                     is_named.then_some(Unconfirmed { fingerprint, id, repeated, is_named });
                 Submitted::Stored { id, unconfirmed }
@@ -243,8 +252,8 @@ impl Shared {
         }
     }
 
-    /// What is decided last of a message's queues: it goes by a cold virtual MTA, if it is one of the
-    /// first of the day, and waits apart from others when it may not be sent yet.
+    /// Makes the final queue assignments: diverts the message to a cold virtual MTA if the daily
+    /// warm-up quota allows, and moves it to the scheduled pseudo-queue if it may not be sent yet.
     pub(crate) async fn place(&self, config: &Config, submission: &mut Submission) {
         if let Some(warm_up) = self.warm_up.as_ref().filter(|_| config.warms_up()) {
             Box::pin(warm_up.divert(config, submission)).await;
@@ -254,16 +263,17 @@ impl Shared {
         }
     }
 
-    /// Do all members know what the names of queues say from which nothing is sent? An older one would
-    /// take them for domains that do not exist.
+    /// Whether all members run this version and so understand pseudo-queue names. An older version
+    /// would treat them as nonexistent domains.
     fn is_of_one_version(&self) -> bool {
         let members = self.members.borrow();
         members.members.values().all(|member| member.version == convoy_base::VERSION)
     }
 
-    /// Waits for the commit as long as the client does. When that is not long enough, or the
-    /// commit stays unknown, a token is left. Without a name only the latter: whoever is told that a
-    /// message is not stored will bring the same one, and others may bring one that looks the same.
+    /// Waits for the commit as long as the client does. Records a deduplication entry if the commit
+    /// is slow or its outcome is unknown. A message without a `Message-ID` is recorded only in the
+    /// second case: a client that gets a temporary error will retry the same message, whereas any
+    /// other identical message may be a new one.
     async fn committed(
         &self,
         mut store: JoinHandle<Result<(), SubmitError>>,
@@ -290,7 +300,7 @@ impl Shared {
             }
         };
         let result = ended.unwrap_or_else(|failed| {
-            error!("storing message {id} ended abnormally: {failed}");
+            error!("the task storing message {id} failed: {failed}");
             Err(SubmitError::Unknown)
         });
         if result == Err(SubmitError::Unknown) {
@@ -299,7 +309,8 @@ impl Shared {
         result
     }
 
-    /// Waits for the commit, however long it takes, and settles the token that was left meanwhile.
+    /// Waits for the commit without a timeout, then updates the deduplication entry if one was
+    /// recorded in the meantime.
     async fn store(
         self: Arc<Self>,
         submission: Submission,
@@ -331,7 +342,8 @@ impl Shared {
         Ok(())
     }
 
-    /// The client has shown that it knows: the same message again is a second one.
+    /// Forgets a submission once the client has shown that it received the reply. An identical
+    /// message after this is a new message.
     pub(crate) fn confirmed(&self, known: Unconfirmed) {
         let forgotten = self.tokens.settle(&known.fingerprint, known.id, None);
         if forgotten || known.repeated {
@@ -339,12 +351,13 @@ impl Shared {
         }
     }
 
-    /// The connection was lost before the client showed that it knows.
+    /// Records a submission for deduplication, because the connection was lost before the client
+    /// confirmed the reply.
     pub(crate) fn remember(&self, lost: Unconfirmed) {
         self.leave(lost.fingerprint, Token { id: lost.id, fate: Fate::Stored });
     }
 
-    /// Remembers a submission, here and at other nodes.
+    /// Records a deduplication entry locally and sends it to the other nodes.
     pub(crate) fn leave(&self, fingerprint: Fingerprint, token: Token) {
         self.tokens.leave(monotonic(), fingerprint, token);
         self.tell(fingerprint, token.id, Some(token.fate));

@@ -1,7 +1,8 @@
-//! `<transmissions-api>`: submission over HTTP/1.1, within TLS.
+//! The transmissions API (`<transmissions-api>`): mail submission over HTTP/1.1 with TLS.
 //!
-//! Owns the connection and who may submit. A request goes the way of a message over SMTP: `200` means
-//! what `250` means, and a repetition is known by the same marks.
+//! This module handles the connection and authorisation. A request then takes the same path as a
+//! message received over SMTP: status `200` gives the same guarantee as reply `250`, and duplicate
+//! submissions are detected in the same way.
 
 mod mime_builder;
 mod request;
@@ -52,37 +53,37 @@ use crate::smtp::handshake;
 use crate::smtp::listener::ListenerState;
 use crate::submission::{Entrance, Passage};
 
-/// Where transmissions are posted.
+/// The URL path to which transmissions are posted.
 const PATH: &str = "/api/v1/transmissions";
-/// A request's head has to come within this time, and a connection idles no longer.
+/// Timeout for receiving the request headers, which is also the idle timeout of a connection.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
-/// The same for what follows the head.
+/// Timeout for receiving the request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(300);
-/// Most bytes of a request's head.
+/// Maximum size of the request line and headers.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
-/// Most bytes of a request.
+/// Maximum size of the request body.
 const MAX_BODY_BYTES: u64 = 64 * 1024 * 1024;
-/// What follows the head of a refused request is read for so long and so far, so that the answer is
-/// not lost by a reset.
+/// Limits on the time and bytes spent discarding the body of a rejected request. The body is read
+/// so that a TCP reset does not destroy the response.
 const LINGER: Duration = Duration::from_secs(1);
 const MAX_LINGER_BYTES: usize = 1024 * 1024;
-/// Bytes of a request that `log-data` shows.
+/// Maximum bytes of a request logged under `log-data`.
 const MAX_LOGGED_BYTES: usize = 64 * 1024;
 
-/// One connection.
+/// The state of one HTTP connection.
 struct Caller {
     shared: Arc<Shared>,
-    /// As logs show it.
+    /// The connection number shown in logs.
     number: u64,
     client: IpAddr,
     local: IpAddr,
     tls: Tls,
-    /// The last message, while the client may not have its answer.
+    /// The most recently stored message, until the client is known to have received the response.
     last: Mutex<Option<Unheard>>,
 }
 
-/// A stored message whose client may not know it. Unless it turns out to know, the message is
-/// remembered for a repetition, wherever this is dropped.
+/// A drop guard for a stored message whose response may not have reached the client. Unless it is
+/// confirmed first, dropping it records the message for duplicate detection.
 struct Unheard {
     shared: Arc<Shared>,
     known: Option<Unconfirmed>,
@@ -108,7 +109,7 @@ impl Drop for Unheard {
 pub(crate) async fn serve(shared: Arc<Shared>, accepted: Accepted) {
     let Accepted { stream, peer, listener, place: _, permit } = accepted;
     let Ok(stream) = TcpStream::from_std(stream) else { return };
-    // A socket that refuses this works, only more slowly.
+    // If this fails the socket still works, only more slowly.
     let _ = stream.set_nodelay(true);
     let Ok(local) = stream.local_addr() else { return };
     let (number, client) = (shared.next_connection(), peer.ip().to_canonical());
@@ -120,7 +121,8 @@ pub(crate) async fn serve(shared: Arc<Shared>, accepted: Accepted) {
     drop(permit);
 }
 
-/// Does the handshake. None when it fails, or the client shows a certificate that does not verify.
+/// Performs the TLS handshake. Returns `None` if it fails or the client presents a certificate that
+/// does not verify.
 async fn encrypted(
     shared: &Shared,
     listener: &ListenerState,
@@ -162,7 +164,7 @@ async fn encrypted(
     Some((stream, tls))
 }
 
-/// Answers requests until the client or the node has had enough.
+/// Serves requests until the client disconnects or the node stops accepting mail.
 async fn converse(stream: TlsStream<TcpStream>, caller: Arc<Caller>) {
     let mut phase = caller.shared.phase.clone();
     let service = service_fn(move |request: Request<Incoming>| {
@@ -175,7 +177,8 @@ async fn converse(stream: TlsStream<TcpStream>, caller: Arc<Caller>) {
         .max_buf_size(MAX_HEAD_BYTES)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
-    // A client that speaks no HTTP, or is gone, is nobody's concern. Without a phase the node is gone.
+    // Errors are ignored: a client that disconnects or does not speak HTTP needs no handling, and a
+    // closed phase channel means that the node has stopped.
     tokio::select! {
         _ = connection.as_mut() => return,
         _ = phase.wait_for(|phase| *phase != Phase::Running) => {}
@@ -189,7 +192,7 @@ async fn converse(stream: TlsStream<TcpStream>, caller: Arc<Caller>) {
 
 impl Caller {
     async fn answer(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
-        // Whoever goes on has the last answer.
+        // A new request shows that the client received the previous response.
         let last = self.last.lock().take();
         if let Some(last) = last {
             last.heard();
@@ -199,7 +202,7 @@ impl Caller {
         let answer = match self.respond(&config, &head, &mut body).await {
             Ok(answer) => answer,
             Err(refusal) => {
-                // Whoever asks first sends nothing after a refusal.
+                // A client that sent `Expect` sends no body after a rejection.
                 if !head.headers.contains_key(EXPECT) {
                     let _ended = timeout(LINGER, pass_over(&mut body)).await;
                 }
@@ -217,7 +220,7 @@ impl Caller {
         answer.response()
     }
 
-    /// Either way it is an answer.
+    /// Handles one request. Both `Ok` and `Err` carry the response to send.
     async fn respond(
         &self,
         config: &Arc<Config>,
@@ -234,7 +237,7 @@ impl Caller {
             return Err(no(StatusCode::NOT_FOUND, "resource not found", PATH));
         }
         if head.method != Method::POST {
-            let text = "transmissions are posted";
+            let text = "transmissions must be sent with POST";
             return Err(no(StatusCode::METHOD_NOT_ALLOWED, "method not allowed", text));
         }
         if self.shared.conditions(config, &settings).overloaded {
@@ -242,21 +245,23 @@ impl Caller {
         }
         let mut lease = self.shared.admission.lease();
         let reading = receive(config, body, &mut lease);
-        let late = |_| no(StatusCode::REQUEST_TIMEOUT, "timed out", "the request came too slowly");
+        let late = |_| no(StatusCode::REQUEST_TIMEOUT, "timed out", "the request body did not arrive in time");
         let json = timeout(BODY_TIMEOUT, reading).await.map_err(late)??;
         if config.api.log_data {
             self.log(">>>", &json);
         }
         let transmission = self.read(config, settings, json).await?;
         let Transmission { posting, accepted, rejected } = transmission;
-        // Where the message is longer than what was sent for it, the room stays what it was.
+        // If the built message is larger than the request and the lease cannot grow, the lease
+        // keeps its size.
         lease.resize(held_bytes(&posting), config.server.max_bytes_in_flight);
         let id = self.submit(config, posting, lease).await;
         let id = id.map_err(|reply| Answer::refused_by(&reply))?;
         Ok(Answer::stored(id, accepted, &rejected))
     }
 
-    /// Has the client a key? Whoever guesses has to wait, and is not heard after too many failures.
+    /// Checks the client's API key. A failure is answered after a delay, and a client with too many
+    /// failures is locked out.
     async fn admit(
         &self,
         config: &Config,
@@ -272,24 +277,25 @@ impl Caller {
             failures.count(monotonic(), self.client, rate);
         }
         tokio::time::sleep(FAILURE_DELAY).await;
-        let description = "Authorization has to be an api-key of this server".to_owned();
+        let description = "the Authorization header must hold an api-key of this server".to_owned();
         let fault = Fault { message: "forbidden", description, code: 403 };
         Err(Answer::refused(StatusCode::FORBIDDEN, &[fault]))
     }
 
-    /// Makes messages of a request, on a thread that may take its time.
+    /// Parses a request into messages on a blocking thread.
     async fn read(
         &self,
         config: &Config,
         settings: SourceSettings,
         json: BytesMut,
     ) -> Result<Transmission, Answer> {
-        // A text and the first message that is made of it have to find room together.
+        // The template and the first message built from it must both fit in the memory limit.
         let most = config.server.max_bytes_in_flight / 2;
         let terms = Terms {
             max_bytes: settings.max_message_size_bytes.map_or(most, |own| own.min(most)),
             settings: Arc::new(settings),
-            // A client that has no name calls itself so (RFC 5321 4.1.4).
+            // A client without a host name identifies itself by an address literal (RFC 5321
+            // 4.1.4).
             greeting: Greeting {
                 name: format!("[{}]", received::literal(self.client)),
                 esmtp: true,
@@ -297,15 +303,15 @@ impl Caller {
             tls: self.tls.clone(),
         };
         let read = spawn_blocking(move || terms.read(json)).await.map_err(|failed| {
-            error!("({}) a request could not be read: {failed}", self.number);
-            let description = "see the log of the server".to_owned();
+            error!("({}) cannot parse an API request: {failed}", self.number);
+            let description = "see the server log".to_owned();
             let fault = Fault { message: "internal error", description, code: 500 };
             Answer::refused(StatusCode::INTERNAL_SERVER_ERROR, &[fault])
         })?;
         read.map_err(|faults| Answer::refused(StatusCode::BAD_REQUEST, &faults))
     }
 
-    /// Stores the messages. That goes on when the client hangs up.
+    /// Stores the messages in a separate task, which continues if the client disconnects.
     async fn submit(
         &self,
         config: &Arc<Config>,
@@ -329,11 +335,11 @@ impl Caller {
             }
         });
         let (id, unheard) = storing.await.map_err(|failed| {
-            error!("({}) storing a message ended abnormally: {failed}", self.number);
+            error!("({}) the task storing a message failed: {failed}", self.number);
             refusal(&SubmitError::Unknown)
         })??;
-        // The client is still there, so the answer will arrive as far as can be seen. What has no
-        // Message-ID and is sent again after that is another message.
+        // The client is still connected, so the response will most likely arrive. A message without
+        // a Message-ID that is sent again after this counts as a new message.
         if unheard.known.is_some_and(|known| !known.is_named) {
             unheard.heard();
         } else {
@@ -350,25 +356,26 @@ impl Caller {
     }
 }
 
-/// Takes what follows the head, as far as there is room.
+/// Reads the request body, subject to the size and memory limits.
 async fn receive(
     config: &Config,
     body: &mut Incoming,
     lease: &mut ByteLease,
 ) -> Result<BytesMut, Answer> {
     let most = config.server.max_bytes_in_flight;
-    // It is there twice for a while: as JSON and as a message, or as a text and what is made of it.
+    // The content is briefly in memory twice: as JSON and as a message, or as a template and its
+    // expansion.
     let longest = (most / 2).min(MAX_BODY_BYTES);
     let mut json = BytesMut::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
             Answer::refused(StatusCode::BAD_REQUEST, &[Fault::invalid(error.to_string())])
         })?;
-        // What is no data is a trailer, and says nothing here.
+        // A frame without data is a trailer, which is ignored.
         let Ok(piece) = frame.into_data() else { continue };
         let length = (json.len() + piece.len()) as u64;
         if length > longest {
-            let description = format!("a request has at most {longest} bytes");
+            let description = format!("the request body may have at most {longest} bytes");
             let fault = Fault { message: "request too big", description, code: 413 };
             return Err(Answer::refused(StatusCode::PAYLOAD_TOO_LARGE, &[fault]));
         }
@@ -380,7 +387,7 @@ async fn receive(
     Ok(json)
 }
 
-/// Reads what nobody wants to know.
+/// Reads and discards the request body, up to a limit.
 async fn pass_over(body: &mut Incoming) {
     let mut passed_bytes = 0;
     while let Some(Ok(frame)) = body.frame().await {
@@ -391,7 +398,7 @@ async fn pass_over(body: &mut Incoming) {
     }
 }
 
-/// Bytes of text that wait to be stored.
+/// The bytes of message data waiting to be stored.
 fn held_bytes(posting: &Posting) -> u64 {
     let bytes = match posting {
         Posting::Whole(one) => one.body.len(),
@@ -404,8 +411,8 @@ fn visible(text: &str) -> String {
     text.replace(char::is_control, "?")
 }
 
-/// What holds for mail that is submitted with a key. A message of this kind is complete: what others
-/// may leave out is added.
+/// The source settings for mail submitted through the API. `Date` and `Message-ID` are always added
+/// if missing, so that the message is complete.
 fn source(config: &Config, client: IpAddr) -> SourceSettings {
     let settings = SourceSettings::clone(&config.api_source(client));
     SourceSettings {
@@ -414,7 +421,7 @@ fn source(config: &Config, client: IpAddr) -> SourceSettings {
             AddDate::Override => AddDate::Override,
         },
         add_message_id_header: true,
-        // The key says who sends.
+        // The API key has authenticated the client, so it may relay and needs no sender checks.
         always_allow_relaying: true,
         checks: InboundChecks::default(),
         ..settings

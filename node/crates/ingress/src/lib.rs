@@ -1,7 +1,8 @@
-//! The way in: listeners, connections, admission, and the submission of messages to the queue.
+//! Mail ingress: listeners, connections, admission control, and submission of messages to the
+//! queue.
 //!
-//! Owns sockets and permits. Answers `250` only when the queue says that the message is stored.
-//! Knows nothing of delivery.
+//! This module owns the inbound sockets and permits. It replies `250` only after the queue confirms
+//! that the message is stored. It is independent of delivery.
 
 mod admission;
 mod context;
@@ -46,24 +47,24 @@ pub use self::submission::dedup::{Others, Told, ToldFate};
 pub use self::submission::vmta::Living;
 pub use self::submission::warm_up::{IsFree, WarmingUp};
 
-/// How often a drain looks whether the last connection has ended.
+/// How often a drain checks whether the last connection has ended.
 const DRAIN_STEP: Duration = Duration::from_millis(20);
 
-/// Why mail cannot be accepted as configured.
+/// Why ingress cannot start or reload with the given configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum IngressError {
-    /// A socket cannot be opened.
+    /// A listening socket cannot be opened.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// As configured.
+        /// The configured address.
         address: SocketAddr,
-        /// What the system said.
+        /// The error from the operating system.
         source: std::io::Error,
     },
     /// Certificates or ciphers cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// A listener speaks TLS at once and has no certificate.
+    /// An implicit TLS listener has no certificate.
     #[error("the listener on {0} needs a certificate (smtp-server-tls-certificate)")]
     NoCertificate(SocketAddr),
     /// There is no thread to serve connections.
@@ -80,9 +81,9 @@ pub struct Ingress {
     listeners: Mutex<Vec<Running>>,
 }
 
-/// One listener at work.
+/// A running listener.
 struct Running {
-    /// As configured; port 0 stays 0 here.
+    /// The configured address. Port 0 is kept as 0 here.
     configured: SocketAddr,
     bound: Bound,
     state: Arc<ArcSwap<ListenerState>>,
@@ -91,45 +92,46 @@ struct Running {
 
 impl Running {
     fn stop(&self) {
-        // The mailbox is full only when a stop is in it already.
+        // The actor's mailbox can be full only if it already holds a stop message.
         let _ = self.actor.try_send(Stop);
     }
 }
 
-/// An open socket.
+/// A listening socket and its actual address.
 #[derive(Clone)]
 struct Bound {
     socket: Arc<TcpListener>,
     address: SocketAddr,
 }
 
-/// Where the socket of a configured listener comes from.
+/// Where a configured listener gets its socket during a reload.
 enum Socket {
-    /// It is open already, at this place.
+    /// Reuses the socket of the running listener at this index.
     Open(usize),
-    /// It was opened for it.
+    /// Uses a newly opened socket.
     New(Bound),
 }
 
-/// What ingress asks about the mail that comes in, and whom it tells.
+/// The services from the rest of the node that ingress depends on.
 pub struct Surroundings {
-    /// Which addresses can send now: members of pools without one get no mail.
+    /// Reports whether a source address is usable now. Pool members without a usable address are
+    /// assigned no mail.
     pub living: Living,
-    /// The other nodes, where a client may come again.
+    /// The other nodes, which need deduplication updates because a client may retry on any of them.
     pub others: Option<Arc<dyn Others>>,
-    /// What checks of who sends ask.
+    /// The DNS resolver for sender checks (SPF, reverse DNS, DKIM).
     pub resolver: Arc<dyn Resolve>,
     /// The members of the cluster.
     pub members: watch::Receiver<Arc<Cluster>>,
-    /// Which domains have a queue together. Without them each has its own.
+    /// Maps domains to rollup queues by their MX records. If `None`, each domain has its own queue.
     pub exchangers: Option<Arc<Exchangers>>,
-    /// Without it no mail goes by cold virtual MTAs.
+    /// Dependencies of IP warm-up. If `None`, no mail is diverted to cold virtual MTAs.
     pub warming_up: Option<WarmingUp>,
 }
 
 #[cfg(test)]
 impl Surroundings {
-    /// Those of a node that only takes mail.
+    /// Dependencies for a single node that only accepts mail.
     fn alone(resolver: Arc<dyn Resolve>) -> Self {
         let living: Living = Arc::new(|_| true);
         let (_, members) = watch::channel(Arc::default());
@@ -138,12 +140,13 @@ impl Surroundings {
 }
 
 impl Ingress {
-    /// Opens the configured listeners and accepts mail. Listeners and connections run on
-    /// `arbiters` in turn. Session tickets are made of `ticket_secrets`.
+    /// Opens the configured listeners and starts accepting mail. Listeners and connections are
+    /// spread over `arbiters` round-robin. TLS session tickets are derived from `ticket_secrets`.
     ///
     /// # Errors
     ///
-    /// When a socket, a certificate or a cipher list cannot be used; then nothing listens.
+    /// Fails if a socket, certificate or cipher list cannot be used. No listener is left open in
+    /// that case.
     pub fn start(
         config: Arc<ArcSwap<Config>>,
         inbox: Arc<dyn Inbox>,
@@ -156,12 +159,12 @@ impl Ingress {
         Ok(ingress)
     }
 
-    /// Like [`Self::start`], but no client is greeted and no file is picked up before
-    /// [`Self::end_hold`].
+    /// Like [`Self::start`], but greets no client and picks up no file until [`Self::end_hold`] is
+    /// called.
     ///
     /// # Errors
     ///
-    /// As [`Self::start`].
+    /// See [`Self::start`].
     pub fn start_on_hold(
         config: Arc<ArcSwap<Config>>,
         inbox: Arc<dyn Inbox>,
@@ -184,12 +187,12 @@ impl Ingress {
         Ok(ingress)
     }
 
-    /// Takes over the current configuration: listeners that went are closed, new ones opened,
-    /// certificates read again. Open connections take it over from one message to the next.
+    /// Applies the current configuration: closes removed listeners, opens new ones and reloads
+    /// certificates. Open connections switch to the new configuration between messages.
     ///
     /// # Errors
     ///
-    /// As [`Self::start`]; then all is as it was before.
+    /// See [`Self::start`]. On error, nothing is changed.
     pub fn reconfigure(&self) -> Result<(), IngressError> {
         let config = self.shared.config.load_full();
         let users = CertificateUsers::load(&config)?;
@@ -206,7 +209,7 @@ impl Ingress {
             };
             plan.push((state, socket));
         }
-        // Nothing fails from here on.
+        // No step below can fail, so the reload is all or nothing.
         let mut old: Vec<Option<Running>> = listeners.drain(..).map(Some).collect();
         for (state, socket) in plan {
             let running = match socket {
@@ -227,31 +230,31 @@ impl Ingress {
         Ok(())
     }
 
-    /// Makes listeners again whose actor has ended by a panic.
+    /// Restarts listeners whose actor has panicked.
     pub fn revive(&self) {
         let mut listeners = self.listeners.lock();
         let running = std::mem::take(&mut *listeners);
         listeners.extend(running.into_iter().map(|running| self.revived(running)));
     }
 
-    /// Bound addresses, in the order of the configuration: those for SMTP, then those for HTTP.
+    /// The bound addresses in configuration order: SMTP listeners first, then HTTP listeners.
     #[must_use]
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.listeners.lock().iter().map(|running| running.bound.address).collect()
     }
 
-    /// Takes what another node tells of a submission.
+    /// Applies a deduplication update received from another node.
     pub fn hear(&self, told: Told) {
         self.shared.tokens.hear(monotonic(), told);
     }
 
-    /// What came in so far.
+    /// The counters of inbound traffic.
     #[must_use]
     pub fn counters(&self) -> Arc<Counters> {
         Arc::clone(&self.shared.counters)
     }
 
-    /// Greets the clients that wait, or answers them `421` when `declining`.
+    /// Ends the startup hold. Waiting clients are greeted, or get `421` if `declining` is set.
     pub fn end_hold(&self, declining: bool) {
         self.phase.send_if_modified(|phase| {
             let is_held = *phase == Phase::OnHold;
@@ -262,20 +265,20 @@ impl Ingress {
         });
     }
 
-    /// Do new clients have to wait for their greeting?
+    /// Whether the startup hold is in effect, so that new clients must wait for the greeting.
     #[must_use]
     pub fn is_on_hold(&self) -> bool {
         *self.phase.borrow() == Phase::OnHold
     }
 
-    /// Are new clients greeted with `220`?
+    /// Whether new clients are greeted with `220`.
     #[must_use]
     pub fn is_serving(&self) -> bool {
         !self.shared.declines()
     }
 
-    /// Answers new connections `421`, and ends open ones after their transaction, until it is told
-    /// to accept mail again. Listeners stay open.
+    /// Stops or resumes accepting mail. While `declining` is set, new connections get `421` and
+    /// open ones are closed after their current transaction. Listeners stay open.
     pub fn decline(&self, declining: bool) {
         self.phase.send_if_modified(|phase| {
             let next = match (*phase, declining) {
@@ -289,7 +292,7 @@ impl Ingress {
         });
     }
 
-    /// Protocol and bound address of listeners with certificates, and these.
+    /// For each TLS listener, its protocol and bound address, and the details of its certificates.
     #[must_use]
     pub fn certificates(&self) -> Vec<(String, Vec<Facts>)> {
         let listeners = self.listeners.lock();
@@ -301,26 +304,27 @@ impl Ingress {
         listeners.iter().filter_map(shown).collect()
     }
 
-    /// Takes messages out of the files of the pickup directory, until [`Self::drain`]. For a runtime
-    /// of several threads.
+    /// Imports messages from the pickup directory until [`Self::drain`] is called. Must run on a
+    /// multi-threaded runtime.
     pub fn pick_up(&self) -> impl Future<Output = ()> + Send + use<> {
         pickup::run(Arc::clone(&self.shared))
     }
 
-    /// Are no new messages taken, as the process has too much memory?
+    /// Whether new messages are refused because the process uses too much memory.
     #[must_use]
     pub fn is_low_on_memory(&self) -> bool {
         self.shared.memory.is_short()
     }
 
-    /// What memory the process has, as it was seen last.
+    /// The most recent measurement of the process's memory usage.
     #[must_use]
     pub fn memory(&self) -> MemoryUsage {
         self.shared.memory.usage()
     }
 
-    /// Looks how much memory the process has (`max-memory-usage-percent`), and gives back what long
-    /// messages leave behind, as long as it is polled. For a runtime of several threads.
+    /// Monitors memory usage (`max-memory-usage-percent`) and returns memory freed by large
+    /// messages to the system, for as long as the future is polled. Must run on a multi-threaded
+    /// runtime.
     pub fn watch_memory(&self) -> impl Future<Output = ()> + Send + use<> {
         let shared = Arc::clone(&self.shared);
         async move {
@@ -328,11 +332,12 @@ impl Ingress {
         }
     }
 
-    /// Stops listening, lets connections finish their transactions, answers `421`; ends what is
-    /// left after `grace`. Files that are being picked up are waited for, too.
+    /// Shuts down gracefully: stops listening, lets connections finish their transactions and then
+    /// replies `421`. Also waits for pickup files that are being imported. Connections still open
+    /// after `grace` are closed.
     pub async fn drain(&self, grace: Duration) {
         self.close_listeners();
-        // Nobody listening to the phase means that there is no connection.
+        // Sending fails only if there is no receiver, which means that no connection is open.
         let _ = self.phase.send(Phase::Draining);
         let idle = async {
             self.no_connections().await;
@@ -341,7 +346,7 @@ impl Ingress {
         if tokio::time::timeout(grace, idle).await.is_err() {
             let _ = self.phase.send(Phase::Ending);
             let open = self.shared.counters.figures().connections;
-            info!("{open} connections did not finish in time and are closed");
+            info!("closing {open} connections that did not finish within the grace period");
         }
     }
 
@@ -392,7 +397,7 @@ fn bind(address: SocketAddr) -> Result<Bound, IngressError> {
     Ok(Bound { socket: Arc::new(socket), address })
 }
 
-/// The listeners of a configuration, with their certificates loaded.
+/// Builds the state of each configured listener and loads its certificates.
 fn states(
     config: &Config,
     ask_certificate: bool,
@@ -408,7 +413,7 @@ fn states(
     Ok(states)
 }
 
-/// A listener for HTTP is one for TLS at once.
+/// Builds the state of an HTTP listener, which always uses implicit TLS.
 fn api_state(
     listener: &ApiListener,
     secrets: &Arc<TicketSecrets>,

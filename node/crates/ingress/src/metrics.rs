@@ -1,4 +1,4 @@
-//! What came in, counted for operators.
+//! Inbound traffic counters, reported to operators.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -6,7 +6,7 @@ use convoy_base::clock::Timestamp;
 use convoy_message::TlsTally;
 use parking_lot::Mutex;
 
-/// Figures since the start of the node. Read by `admin` through the runtime.
+/// Inbound counters since the node started. The admin service reads them through the runtime.
 #[derive(Debug, Default)]
 pub struct Counters {
     connections: AtomicU64,
@@ -19,27 +19,27 @@ pub struct Counters {
     tls: Mutex<TlsTally>,
 }
 
-/// The figures at one moment.
+/// A snapshot of the inbound counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     /// Open connections.
     pub connections: u64,
-    /// Most connections that were open at the same time.
+    /// Peak number of simultaneous connections.
     pub top_connections: u64,
-    /// Connections taken.
+    /// Connections accepted.
     pub accepted_connections: u64,
-    /// Connections refused for want of a permit.
+    /// Connections refused because no permit was available.
     pub refused_connections: u64,
     /// Messages accepted.
     pub messages: u64,
-    /// Their recipients.
+    /// Recipients of the accepted messages.
     pub recipients: u64,
-    /// Their bytes as stored.
+    /// Total stored size of the accepted messages.
     pub bytes: u64,
 }
 
 impl Counters {
-    /// All figures. They are read one after the other, so they may differ by what happens between.
+    /// Returns a snapshot of all counters. They are read one by one, so the snapshot is not atomic.
     #[must_use]
     pub fn figures(&self) -> Figures {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -54,18 +54,18 @@ impl Counters {
         }
     }
 
-    /// Handshakes with clients; only grows.
+    /// Statistics of TLS handshakes with clients. They are never reset.
     #[must_use]
     pub fn tls(&self) -> TlsTally {
         self.tls.lock().clone()
     }
 
-    /// Lets the most connections at the same time begin again at those that are open.
+    /// Resets the peak connection count to the number of currently open connections.
     pub fn reset_top(&self) {
         self.top_connections.store(self.connections.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
-    /// Forgets sums and tops (`mtactl reset counters`); open connections stay counted.
+    /// Resets totals and peaks (`mtactl reset counters`). The count of open connections is kept.
     pub fn reset(&self) {
         self.top_connections.store(self.connections.load(Ordering::Relaxed), Ordering::Relaxed);
         let sums = [
@@ -85,7 +85,8 @@ impl Counters {
         self.refused_connections.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts a connection, unless `max` are open already.
+    /// Counts a connection as open and returns true, or counts it as refused if `max` are already
+    /// open.
     pub(crate) fn open_connection(&self, max: u64) -> bool {
         let opened = self
             .connections
@@ -103,11 +104,11 @@ impl Counters {
         }
     }
 
-    /// A connection that was counted as taken has no place after all.
+    /// Recounts a connection as refused after it was already counted as accepted.
     pub(crate) fn turn_away(&self) {
         self.refused_connections.fetch_add(1, Ordering::Relaxed);
         let one_less = |n: u64| Some(n.saturating_sub(1));
-        // It always has a next value.
+        // The closure never returns `None`, so this cannot fail.
         let _ =
             self.accepted_connections.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
     }
@@ -116,7 +117,7 @@ impl Counters {
         self.connections.fetch_sub(1, Ordering::AcqRel);
     }
 
-    /// Counts a handshake that was made.
+    /// Counts a successful TLS handshake.
     pub(crate) fn encrypted(&self, protocol: &str, cipher: &str, resumed: bool) {
         let mut tls = self.tls.lock();
         tls.encrypted += 1;
@@ -125,7 +126,7 @@ impl Counters {
         tls.ciphers.add(cipher, 1);
     }
 
-    /// Counts one that failed.
+    /// Counts a failed TLS handshake.
     pub(crate) fn not_encrypted(&self, kind: &str, why: &str) {
         let mut tls = self.tls.lock();
         tls.failed += 1;

@@ -1,8 +1,10 @@
-//! The pickup directory: messages in files go the way of those that clients submit.
+//! The pickup directory: imports messages from files through the same path as messages submitted by
+//! clients.
 //!
-//! A file is removed when the queue has committed its message. Its id is made of what the system says
-//! of the file, so that after a crash between the two the queue recognises the message. What is wrong
-//! with one file concerns no other; while nothing can be stored, files stay where they are.
+//! A file is removed once the queue has committed its message. The message id is derived from the
+//! file's metadata, so the queue detects the duplicate after a crash between those two steps. A
+//! problem with one file does not affect the others. While the queue cannot store anything, files
+//! stay in place.
 
 mod bsmtp;
 mod disk;
@@ -37,27 +39,28 @@ use crate::context::{Phase, Shared};
 use crate::smtp::mail_merge::{Progress, Unstored};
 use crate::submission::{Entrance, Reception};
 
-/// Between looks at a directory without work.
+/// Interval between scans of an idle directory.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The longest time between looks while nothing can be stored.
+/// Maximum back-off between scans while nothing can be stored.
 const REST_MAX: Duration = Duration::from_secs(30);
-/// Files that are read and stored at the same time. After a crash so many may be in doubt.
+/// Maximum number of files imported concurrently. This is also how many may be in doubt after a
+/// crash.
 const AT_ONCE: usize = 32;
-/// How long a file waits that cannot be taken or moved.
+/// Retry delay for a file that cannot be imported or moved.
 const PUT_OFF: Duration = Duration::from_secs(60);
-/// Between tries to remove a file whose message is stored.
+/// Interval between attempts to remove a file whose message is stored.
 const REMOVE_EVERY: Duration = Duration::from_secs(10);
 
-/// What became of a file.
+/// The outcome of importing a file.
 enum End {
-    /// It is not there any more.
+    /// The file has left the pickup directory.
     Gone,
-    /// Its message is stored, and it is still there.
+    /// The message is stored, but the file cannot be removed.
     Stuck(String),
     Trouble(Trouble),
 }
 
-/// Takes messages out of files until the node stops.
+/// Imports files until the node stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut phase = shared.phase.clone();
     let mut looker = Looker::new(Arc::clone(&shared));
@@ -68,20 +71,20 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
-            // An error means that the ingress is gone.
+            // An error means that ingress has been dropped, so stop in that case too.
             _ = phase.wait_for(|phase| matches!(phase, Phase::Draining | Phase::Ending)) => return,
         }
     }
 }
 
-/// Settings of messages that come in files.
+/// The source settings for messages from pickup files.
 fn source(config: &Config) -> Arc<SourceSettings> {
     let mut source = SourceSettings {
-        // Who may write to the directory is trusted.
+        // Any user with write access to the directory is trusted.
         always_allow_relaying: true,
         require_auth: false,
         smtp_service: true,
-        // What belongs to connections is not for files.
+        // Features of network connections do not apply to files.
         allow_auth: false,
         allow_starttls: false,
         allow_chunking: false,
@@ -89,7 +92,7 @@ fn source(config: &Config) -> Arc<SourceSettings> {
         disconnect_on_transient_error: false,
         checks: InboundChecks::default(),
         log_commands: false,
-        // They are part of the format.
+        // `x-job` and `x-envid` are part of the pickup file format.
         process_x_job: true,
         process_x_envid: true,
         ..config.pickup_source()
@@ -98,19 +101,21 @@ fn source(config: &Config) -> Arc<SourceSettings> {
     Arc::new(source)
 }
 
-/// Files of which some messages are stored and others are not, by name: the id of the first message,
-/// and which are stored. The queue forgets ids after ten minutes, and the others may wait for longer.
+/// Partially imported files by name, each with the id of its first message and the messages stored
+/// so far. This is needed because the queue forgets ids after ten minutes, and the remaining
+/// messages may wait longer.
 type Begun = Mutex<HashMap<OsString, (MessageId, Progress)>>;
 
-/// Looks at the directory again and again.
+/// Scans the pickup directory periodically.
 struct Looker {
     shared: Arc<Shared>,
-    /// The directories that are looked at, and whether they are there.
+    /// The directories being scanned, and whether they have been created.
     pickup: Option<Pickup>,
     is_prepared: bool,
     watch: Watch,
     begun: Arc<Begun>,
-    /// Why nothing can be taken, and until the next look.
+    /// While backing off: the reason that nothing can be imported, and the delay until the next
+    /// scan.
     resting: Option<(String, Duration)>,
 }
 
@@ -120,7 +125,7 @@ impl Looker {
         Self { shared, pickup: None, is_prepared: false, watch, begun, resting: None }
     }
 
-    /// One look, and what it brings. Gives the time until the next.
+    /// Scans once and imports the files found. Returns the delay until the next scan.
     async fn turn(&mut self) -> Duration {
         let config = self.shared.config.load_full();
         let Some(pickup) = config.server.pickup.clone() else {
@@ -148,14 +153,14 @@ impl Looker {
             Some(why) => self.rest(why),
             None => {
                 if self.resting.take().is_some() {
-                    info!("pickup goes on");
+                    info!("pickup resumed");
                 }
                 if is_full { Duration::ZERO } else { LOOK_EVERY }
             }
         }
     }
 
-    /// Files that are complete.
+    /// Scans the directory and returns the files that are complete.
     async fn look(&mut self, pickup: &Pickup) -> io::Result<Vec<Found>> {
         if self.pickup.as_ref() != Some(pickup) {
             self.pickup = Some(pickup.clone());
@@ -171,26 +176,26 @@ impl Looker {
         let (watch, found) = looking.await.map_err(io::Error::other)?;
         self.watch = watch;
         self.begun.lock().retain(|name, _| self.watch.knows(name));
-        // What is missing is made again.
+        // After a failed scan, recreate missing directories next time.
         self.is_prepared = found.is_ok();
         found
     }
 
-    /// Notes what became of a file; gives what stands in the way of all.
+    /// Records the outcome for a file. Returns the reason if the failure blocks all files.
     fn note(&mut self, pickup: &Pickup, name: &OsStr, end: End) -> Option<String> {
         let path = || pickup.directory.join(name).display().to_string();
         match end {
             End::Gone => self.watch.forget(name),
             End::Stuck(why) => {
                 error!(
-                    "pickup: {} was taken and cannot be removed: {why}; no other file is taken \
-                     until it is gone",
+                    "pickup: {} was imported but cannot be removed: {why}; no other file is \
+                     imported until it is gone",
                     path()
                 );
                 self.watch.put_off(name, monotonic() + REMOVE_EVERY, true);
             }
             End::Trouble(Trouble::PutOff(why) | Trouble::Bad(why)) => {
-                warn!("pickup: {} stays where it is for now: {why}", path());
+                warn!("pickup: cannot import {}, will retry: {why}", path());
                 self.watch.put_off(name, monotonic() + PUT_OFF, false);
             }
             End::Trouble(Trouble::Changing) => {
@@ -201,21 +206,22 @@ impl Looker {
         None
     }
 
-    /// Nothing can be taken: each time it takes longer until the next look.
+    /// Backs off exponentially because nothing can be imported. Returns the delay until the next
+    /// scan.
     fn rest(&mut self, why: String) -> Duration {
         let (pause, is_known) = match &self.resting {
             Some((known, pause)) => ((*pause * 2).min(REST_MAX), *known == why),
             None => (LOOK_EVERY, false),
         };
         if !is_known {
-            warn!("pickup waits: {why}");
+            warn!("pickup suspended: {why}");
         }
         self.resting = Some((why, pause));
         pause
     }
 }
 
-/// The part that blocks.
+/// The blocking part of a scan.
 fn look(
     pickup: &Pickup,
     is_prepared: bool,
@@ -230,7 +236,7 @@ fn look(
 }
 
 impl Shared {
-    /// May messages be taken out of files now?
+    /// Whether files may be imported now.
     fn takes_files(&self) -> bool {
         *self.phase.borrow() == Phase::Running
             && self.inbox.pressure() == Pressure::Normal
@@ -238,15 +244,15 @@ impl Shared {
     }
 }
 
-/// What a file holds.
+/// The parsed content of a file.
 enum Content {
-    /// One message.
+    /// A single message for all recipients.
     Whole(Box<Submission>),
-    /// One for each recipient; the id of the first.
+    /// One message per recipient, and the id of the first.
     Each(Box<Batch>, MessageId),
 }
 
-/// Takes the files of one turn.
+/// Imports the files found by one scan.
 struct Taker {
     shared: Arc<Shared>,
     config: Arc<Config>,
@@ -266,7 +272,7 @@ impl Taker {
         (name, end)
     }
 
-    /// Stores the message of a file, unless that was done before.
+    /// Stores the message of a file, unless it is already stored.
     async fn store(self: &Arc<Self>, file: &Found) -> Result<(), Trouble> {
         if file.stored {
             return Ok(());
@@ -276,9 +282,10 @@ impl Taker {
         }
         let most = self.config.server.max_bytes_in_flight;
         let mut lease = self.shared.admission.lease();
-        // One that is longer than that never has room, and is refused when it is read.
+        // Cap the lease at the limit: a larger file could never get one, and is rejected when it is
+        // read.
         if !lease.resize(file.stamp.size_bytes.min(most), most) {
-            // There is room when others are stored.
+            // Memory will be freed as other messages are stored, so retry soon.
             return Err(Trouble::Changing);
         }
         let (this, read) = (Arc::clone(self), file.clone());
@@ -298,17 +305,17 @@ impl Taker {
         })?;
         let path = self.path(file);
         if accepted.repeated {
-            info!("pickup: {} was stored before, as message {id}", path.display());
+            info!("pickup: {} was already stored as message {id}", path.display());
             return Ok(());
         }
         self.shared.counters.message(recipients, size_bytes);
         if self.source.log_connections {
-            info!("pickup: {} is message {id}", path.display());
+            info!("pickup: {} stored as message {id}", path.display());
         }
         Ok(())
     }
 
-    /// Stores the messages of a file whose recipients get one each. Others go on when that fails.
+    /// Stores a file as one message per recipient. A failure does not hold up other files.
     async fn store_each(
         &self,
         file: &Found,
@@ -328,7 +335,7 @@ impl Taker {
         })?;
         if self.source.log_connections {
             let (path, all) = (self.path(file), batch.recipients.len());
-            info!("pickup: {} is {all} messages from {first} on", path.display());
+            info!("pickup: {} stored as {all} messages starting at {first}", path.display());
         }
         Ok(())
     }
@@ -337,7 +344,7 @@ impl Taker {
         self.pickup.directory.join(&file.name)
     }
 
-    /// From a file to what the queue stores. Blocks.
+    /// Reads a file and converts it into a submission. Performs blocking I/O.
     fn read(&self, file: &Found) -> Result<Content, Trouble> {
         let most = self.config.server.max_bytes_in_flight;
         let max_bytes = self.source.max_message_size_bytes.map_or(most, |own| own.min(most));
@@ -357,7 +364,8 @@ impl Taker {
         let incoming = match posting {
             Posting::Whole(whole) => *whole,
             Posting::Each(batch) => {
-                // Other ids than that of the file as one message, which would stand for all.
+                // Avoid the id that the file would have as a single message, since that id stands
+                // for all recipients.
                 let first = MessageId::new(id.time(), id.0.wrapping_add(1));
                 return Ok(Content::Each(batch, first));
             }
@@ -395,16 +403,16 @@ impl Taker {
         let moving = blocking(move || {
             let path = self.path(&file);
             let target = disk::set_aside(&path, &self.pickup.bad_directory).map_err(|error| {
-                Trouble::PutOff(format!("{why}; it cannot be moved away: {error}"))
+                Trouble::PutOff(format!("{why}; cannot move the file to the bad directory: {error}"))
             })?;
-            warn!("pickup: {} is now {}: {why}", path.display(), target.display());
+            warn!("pickup: rejected {} and moved it to {}: {why}", path.display(), target.display());
             Ok(())
         });
         moving.await.map_or_else(End::Trouble, |()| End::Gone)
     }
 }
 
-/// Runs on a thread that may wait for a disk.
+/// Runs disk I/O on a blocking thread.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Trouble> + Send + 'static,
 ) -> Result<T, Trouble> {
@@ -412,8 +420,9 @@ async fn blocking<T: Send + 'static>(
     ended.unwrap_or_else(|failed| Err(Trouble::PutOff(failed.to_string())))
 }
 
-/// The same for the same file, whoever reads it and when; another for one that takes its place. The
-/// time in it is that of its last change, which nobody can set.
+/// Derives a message id from a file. The same file always yields the same id, and a file that
+/// replaces it yields a different one. The id's timestamp is the file's ctime, which users cannot
+/// set.
 fn id_of(name: &OsStr, stamp: Stamp, content: &[u8]) -> MessageId {
     let (seconds, nanoseconds) = stamp.changed;
     let mut hash = Sha256::new();

@@ -1,9 +1,10 @@
-//! The dummy service (`dummy-smtp-port`): speaks SMTP like a receiving server and throws all mail
-//! away, or refuses a share of it, so that a configuration can be rehearsed under load.
+//! The SMTP sink, or dummy service (`dummy-smtp-port`). It acts as a receiving server and discards
+//! all mail, optionally rejecting a percentage of it, so that a configuration can be load tested.
 //!
-//! Owns its socket, its places and its memory. It knows no queue: nothing that comes here can be
-//! taken for mail, and clients of the real listeners lose no place to it. So it drives the machine by a
-//! short loop of its own: that of `connection.rs` is mostly about TLS, logins, checks and the queue.
+//! The sink has its own socket, connection slots and memory limit, and no access to the queue:
+//! nothing sent to it can become real mail, and it takes no slots from the real listeners. It
+//! drives the server state machine with its own short loop, because the regular connection loop is
+//! mostly concerned with TLS, authentication, sender checks and the queue.
 
 mod rejections;
 
@@ -33,10 +34,11 @@ use crate::metrics::Counters;
 use crate::smtp::connection::{MAX_BUFFERED_BYTES, MAX_UNSENT_BYTES, READ_BYTES, WRITE_TIMEOUT};
 use crate::smtp::listener;
 
-/// Message bytes in memory over all connections. Each message is here until its end only.
+/// Maximum message bytes in memory across all connections. A message is held only until it is
+/// complete.
 const MAX_HELD_BYTES: u64 = 64 * 1024 * 1024;
 
-/// How the service behaves.
+/// The options of the SMTP sink.
 #[derive(Clone, Debug)]
 pub struct Manners {
     settings: DummySmtp,
@@ -47,7 +49,8 @@ pub struct Manners {
 }
 
 impl Manners {
-    /// Those of a configuration; `refusals` are what its file says.
+    /// Builds the options from a configuration. `refusals` are the replies read from its
+    /// `dummy-smtp-blacklist` file.
     #[must_use]
     pub fn new(config: &Config, settings: DummySmtp, refusals: Refusals) -> Self {
         let source = SourceSettings {
@@ -74,7 +77,7 @@ impl Manners {
     }
 }
 
-/// The service at work. It ends with its connections when this is dropped.
+/// A running SMTP sink. Dropping it stops the sink and closes its connections.
 pub struct Dummy {
     address: SocketAddr,
     manners: watch::Sender<Arc<Manners>>,
@@ -82,21 +85,22 @@ pub struct Dummy {
 }
 
 impl Dummy {
-    /// Opens the port. Who connects waits for [`Self::start`].
+    /// Opens the listening socket. Clients that connect wait until [`Self::start`] is called.
     ///
     /// # Errors
     ///
-    /// When the address cannot be listened on.
+    /// Fails if the address cannot be bound.
     pub fn bind(address: SocketAddr) -> io::Result<std::net::TcpListener> {
         listener::bind(address)
     }
 
-    /// Serves connections on `arbiters` in turn; what is taken is counted in `statistics`, where that
-    /// is wanted. To be called within the multi-thread runtime.
+    /// Starts serving connections, spread over `arbiters` round-robin. Accepted messages are
+    /// counted in `statistics` if the options say so. Must be called within the multi-threaded
+    /// runtime.
     ///
     /// # Errors
     ///
-    /// When the system has no room for it.
+    /// Fails if the system lacks the resources to register the socket.
     pub fn start(
         socket: std::net::TcpListener,
         manners: Manners,
@@ -112,18 +116,19 @@ impl Dummy {
         Ok(Self { address, manners, accepting })
     }
 
-    /// Where it listens.
+    /// The address on which the sink listens.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Changes how it behaves, from the next message on; what it offers, from the next connection on.
+    /// Replaces the options. Behaviour changes from the next message on, and the advertised
+    /// extensions from the next connection on.
     pub fn behave(&self, manners: Manners) {
         self.manners.send_replace(Arc::new(manners));
     }
 
-    /// Ends, and returns when the address can be used again.
+    /// Stops the sink, and returns once its address can be bound again.
     pub async fn close(mut self) {
         self.accepting.abort();
         let _ended = (&mut self.accepting).await;
@@ -136,7 +141,7 @@ impl Drop for Dummy {
     }
 }
 
-/// What connections share.
+/// State shared by the sink's connections.
 #[derive(Clone)]
 struct Service {
     manners: watch::Receiver<Arc<Manners>>,
@@ -154,7 +159,8 @@ impl Service {
         Some(permit.with(descriptors::try_lease(Consumer::Dummy)?))
     }
 
-    /// Waits for a place where clients are to wait: as long as there is none, nobody is accepted.
+    /// If clients are configured to wait for a connection slot, waits for one. No connection is
+    /// accepted in the meantime.
     async fn awaited_slot(&self) -> Option<ConnectionPermit> {
         while self.manners().settings.awaits_slot {
             if let Some(slot) = self.slot() {
@@ -179,7 +185,7 @@ async fn accept(socket: TcpListener, service: Service, arbiters: Vec<ArbiterHand
         let (stream, client) = match accepted {
             Ok((stream, client)) => (stream, client.to_canonical()),
             Err(error) => {
-                warn!("accepting a connection to the dummy smtp service failed: {error}");
+                warn!("cannot accept a connection to the dummy smtp service: {error}");
                 tokio::time::sleep(listener::ACCEPT_PAUSE).await;
                 continue;
             }
@@ -193,12 +199,12 @@ async fn accept(socket: TcpListener, service: Service, arbiters: Vec<ArbiterHand
             actix_rt::spawn(serve(stream, client, service, slot));
         };
         if !arbiter.spawn_fn(begin) {
-            warn!("a thread for connections has ended; one to the dummy smtp service was dropped");
+            warn!("a connection thread has exited, dropped a connection to the dummy smtp service");
         }
     }
 }
 
-/// Serves a client until it goes, or the service is closed.
+/// Serves a client until it disconnects or the sink is closed.
 async fn serve(
     stream: std::net::TcpStream,
     client: IpAddr,
@@ -206,19 +212,20 @@ async fn serve(
     slot: ConnectionPermit,
 ) {
     let Ok(mut stream) = TcpStream::from_std(stream) else { return };
-    // Replies are short and waited for. A socket that refuses this works, only more slowly.
+    // Replies are short and the client waits for them, so disable Nagle's algorithm. If this fails
+    // the socket still works, only more slowly.
     let _ = stream.set_nodelay(true);
     let closed = service.clone().closed();
     let mut session = Session::new(client, service);
     tokio::select! {
-        // A connection that breaks is the client's affair.
+        // Connection errors matter only to the client and are ignored.
         _ended = session.run(&mut stream) => {}
         () = closed => {}
     }
     drop(slot);
 }
 
-/// Anybody may send to anybody: it goes nowhere.
+/// A relay policy that allows every recipient, since the mail is discarded.
 struct Anybody;
 
 impl Policy for Anybody {
@@ -227,7 +234,7 @@ impl Policy for Anybody {
     }
 }
 
-/// One connection: the machine of the real listeners, and what drives it.
+/// One sink connection: the same state machine that the real listeners use, and its driver state.
 struct Session {
     client: IpAddr,
     service: Service,
@@ -246,7 +253,7 @@ impl Session {
             policy: Arc::new(Anybody),
             max_body_bytes: MAX_HELD_BYTES,
             has_certificate: false,
-            // Nobody can log in.
+            // The sink offers no AUTH, so the seed is unused.
             challenge_seed: 0,
         };
         let mut server = Server::new(monotonic(), setup);
@@ -256,7 +263,7 @@ impl Session {
         Self { client, service, server, lease, input, output }
     }
 
-    /// Drives the machine until the session ends.
+    /// Drives the state machine until the session ends.
     async fn run(&mut self, stream: &mut TcpStream) -> io::Result<()> {
         self.server.greet(monotonic());
         loop {
@@ -278,7 +285,7 @@ impl Session {
         }
     }
 
-    /// False when the session is over.
+    /// Performs an action of the state machine. Returns false when the session is over.
     fn act(&mut self, action: Action) -> bool {
         match action {
             Action::Send(replies) => self.output.extend_from_slice(&replies),
@@ -293,7 +300,7 @@ impl Session {
                 let recipients: Vec<_> = batch.recipients.iter().map(|r| &r.rcpt.address).collect();
                 self.take(&batch.mail.path, &recipients, size_bytes);
             }
-            // The first three are not offered.
+            // The sink does not enable STARTTLS, AUTH or sender checks, so only `Close` can occur.
             Action::StartTls | Action::Authenticate(_) | Action::Check(_) | Action::Close => {
                 return false;
             }
@@ -301,7 +308,7 @@ impl Session {
         true
     }
 
-    /// Throws a message away, or refuses it.
+    /// Discards or rejects a received message.
     fn take(&mut self, sender: &ReversePath, recipients: &[&Address], size_bytes: usize) {
         let manners = self.service.manners();
         let Some(reply) = self.refusal(&manners, sender, recipients.first().copied()) else {
@@ -311,7 +318,7 @@ impl Session {
             return self.server.submitted(monotonic(), SubmitResult::ThrownAway);
         };
         match reply.code() {
-            // RFC 5321 4.2.3: with this one the connection ends.
+            // A 421 reply also closes the connection (RFC 5321 4.2.3).
             421 => self.server.refuse(reply),
             _ => self.server.submitted(monotonic(), SubmitResult::Refused(reply)),
         }
@@ -343,7 +350,8 @@ impl Session {
         Some(reply)
     }
 
-    /// Keeps the lease at what the machine holds; without room, the message is let go.
+    /// Resizes the memory lease to what the state machine holds. If the lease cannot grow, the
+    /// message is discarded.
     fn account(&mut self) {
         if !self.lease.resize(self.server.held_bytes() as u64, MAX_HELD_BYTES) {
             self.server.shed();
@@ -351,7 +359,7 @@ impl Session {
         }
     }
 
-    /// Sends what there is to say, after the time that a distant server would take.
+    /// Sends the buffered replies, after the configured delay that simulates a distant server.
     async fn answer(&mut self, stream: &mut TcpStream) -> io::Result<()> {
         if self.output.is_empty() {
             return Ok(());
@@ -365,10 +373,10 @@ impl Session {
         Ok(())
     }
 
-    /// Waits for input, or the deadline.
+    /// Waits for input or the timeout.
     async fn listen(&mut self, stream: &mut TcpStream) -> io::Result<()> {
         let gone = || io::Error::from(ErrorKind::UnexpectedEof);
-        // The client's time begins when it has the answer.
+        // The client's timeout starts only when it gets the delayed reply.
         let latency = self.service.manners().settings.latency;
         let deadline = self.server.deadline().ok_or_else(gone)? + latency;
         self.input.reserve(READ_BYTES);

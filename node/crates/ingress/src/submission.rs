@@ -1,5 +1,5 @@
-//! From what a client sent to what the queue stores: trace fields, Convoy's own header fields,
-//! the queue of each recipient, the accounting rows of the reception.
+//! Builds a queue submission from a received message: adds trace fields, processes Convoy's control
+//! headers, assigns each recipient a queue, and creates the receipt accounting rows.
 
 mod alias;
 mod bcc;
@@ -40,27 +40,27 @@ use self::report_processor::{Reports, Way};
 use self::vmta::{Choice, Rounds};
 use crate::policy::sender_checks::Findings;
 
-/// Characters of a job or envelope id.
+/// Maximum characters in a job id or envelope id.
 const MAX_ID_CHARS: usize = 255;
 
-/// Room for the fields that most messages get here.
+/// Capacity reserved for the header fields that are added to most messages.
 const ADDED_BYTES: usize = 512;
 
-/// Bytes of a header at which a `<pattern-list>` looks.
+/// Maximum bytes of a header field that a `<pattern-list>` matches against.
 const MAX_MATCHED_BYTES: usize = 16 * 1024;
 
-/// How a message comes in.
+/// The channel through which a message is submitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Entrance {
-    /// From a client.
+    /// An SMTP connection.
     Smtp,
-    /// From a client that speaks HTTP.
+    /// The HTTP transmissions API.
     Api,
-    /// In a file.
+    /// A file in the pickup directory.
     Pickup,
 }
 
-/// By which way a message comes in, and between which addresses.
+/// The submission channel and the addresses of the connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Passage {
     pub(crate) entrance: Entrance,
@@ -69,23 +69,23 @@ pub(crate) struct Passage {
     pub(crate) local: IpAddr,
 }
 
-/// Circumstances of a reception.
+/// The context in which one message is received.
 pub(crate) struct Reception<'a> {
     pub(crate) config: &'a Config,
     pub(crate) rounds: &'a Rounds,
-    /// Which domains have a queue together.
+    /// Maps domains to rollup queues by their MX records.
     pub(crate) exchangers: Option<&'a Exchangers>,
     pub(crate) entrance: Entrance,
     pub(crate) client: IpAddr,
     /// The address that the client connected to.
     pub(crate) local: IpAddr,
-    /// Of the checks that the source asks for; none where it asks for none.
+    /// The results of the sender checks, or `None` if the source enables no checks.
     pub(crate) findings: Option<&'a Findings>,
     pub(crate) id: MessageId,
     pub(crate) at: Timestamp,
 }
 
-/// What the client decides, by variables of a merge or the message's own header.
+/// Per-message options that the client sets through merge variables or header fields.
 struct Wishes {
     choice: Choice,
     job: Option<String>,
@@ -94,18 +94,19 @@ struct Wishes {
 }
 
 impl Reception<'_> {
-    /// Makes the submission.
+    /// Builds the submission.
     ///
     /// # Errors
     ///
-    /// The reply when the message cannot be taken.
+    /// Returns the rejection reply if the message is not acceptable.
     pub(crate) fn compose(&self, mut incoming: Incoming) -> Result<Submission, Reply> {
         self.complete(&mut incoming);
         let settings = &incoming.settings;
         let text = &incoming.body[HEADROOM_BYTES..];
         let headers = header(text)?;
         let wishes = self.wishes(&incoming, &headers)?;
-        // Lists that choose a virtual MTA look at whom the sender named.
+        // Expand aliases only now, because pattern lists that select a virtual MTA match the
+        // original recipients.
         forward(self.config, &mut incoming.recipients);
         let wanted = self.config.accounting_headers(RecordType::Receipt);
         let mut shown: Vec<(String, String)> = wanted
@@ -123,7 +124,8 @@ impl Reception<'_> {
         envelope.dkim = dkim_wishes(settings, &headers).map(Box::new);
         envelope.dated_when_sent = settings.dates_when_sent && adds_date(settings, &headers);
         let reported = self.reported(&incoming.greeting.name, &reports);
-        // Of what was read and goes nowhere, the header is enough until it is gone.
+        // For a report that a processor has consumed, only the header needs to be stored until the
+        // message is dropped.
         let goes_nowhere = reports.end_all(incoming.recipients.len());
         let body = if goes_nowhere && incoming.settings.bcc.is_none() {
             Bytes::from(section)
@@ -133,16 +135,17 @@ impl Reception<'_> {
         envelope.size_bytes = body.len() as u64;
         let mut records = self.records(&envelope, &shown);
         records.extend(reported);
-        // The rows of the reception have the queues that they would have been in.
+        // Suppress last, so that the receipt rows show the queues that the recipients would
+        // otherwise have had.
         self.suppress(&incoming.settings, &mut envelope);
         Ok(Submission { envelope, body, records })
     }
 
-    /// Looks whether the message can be taken; its header is enough for that.
+    /// Checks whether the message is acceptable. Only its header is needed.
     ///
     /// # Errors
     ///
-    /// As for [`Self::compose`].
+    /// See [`Self::compose`].
     pub(crate) fn check(&self, incoming: &Incoming) -> Result<(), Reply> {
         let headers = header(&incoming.body[HEADROOM_BYTES..])?;
         self.wishes(incoming, &headers).map(drop)
@@ -186,7 +189,7 @@ impl Reception<'_> {
         self.config.selected_by(&incoming.settings, &letter)
     }
 
-    /// The header section that the message goes on with: trace fields first.
+    /// Builds the header section with which the message is queued, trace fields first.
     fn section(&self, incoming: &Incoming, headers: &Headers<'_>) -> Vec<u8> {
         let settings = &incoming.settings;
         let host = &self.config.server.host_name;
@@ -209,9 +212,9 @@ impl Reception<'_> {
             kept = auth_results::without_own(kept, &findings.speakers);
         }
         section.extend_from_slice(&kept);
-        // A message that starts with its body has no blank line that would keep the two apart.
-        // Neither has one whose header ends with a line that is no field, and what follows that line
-        // must not pass for results of this server.
+        // Add a blank line if the message starts with its body, to separate it from the added
+        // fields. Also add one if the header ends at a malformed line, so that the text after that
+        // line cannot pass for this server's `Authentication-Results`.
         let has_blank_line = headers.body_offset() > headers.section().len();
         let needs_one = if self.findings.is_some() {
             !headers.is_complete()
@@ -224,7 +227,8 @@ impl Reception<'_> {
         section
     }
 
-    /// The fields of a message with the authors that its source's `<rewrite-list>` gives it.
+    /// Returns the header fields with the `From` domains rewritten by the source's
+    /// `<rewrite-list>`.
     fn rewritten(&self, settings: &SourceSettings, fields: Vec<u8>) -> Vec<u8> {
         let list = self.config.rewriting_of(settings).filter(|list| list.has_authors());
         let new = list.and_then(|list| {
@@ -233,12 +237,12 @@ impl Reception<'_> {
         new.unwrap_or(fields)
     }
 
-    /// The sender, or what the source's `<rewrite-list>` puts in its place.
+    /// The envelope sender, after applying the source's `<rewrite-list>`.
     fn sender(&self, incoming: &Incoming) -> ReversePath {
         let own = bcc::sender(incoming);
         let list = self.config.rewriting_of(&incoming.settings);
         let new = list.and_then(|list| list.sender(&own.to_string()));
-        // What makes a path too long is left alone.
+        // A rewrite that would make the path too long is not applied.
         new.and_then(|new| ReversePath::parse(&new).ok()).unwrap_or_else(|| own.clone())
     }
 
@@ -324,7 +328,7 @@ impl Reception<'_> {
         }
     }
 
-    /// Everybody who gets the message. An address that others are forwarded to is there once.
+    /// Builds the final recipient list. A processor's forwarding address appears only once.
     fn recipients(
         &self,
         incoming: &Incoming,
@@ -358,7 +362,7 @@ impl Reception<'_> {
                 }
             }
         }
-        // Configurations are checked: each is an address.
+        // Configuration validation ensures that these are valid addresses.
         let forwards = forwards.into_iter().filter_map(|to| Address::parse(to).ok());
         let forwards =
             forwards.map(|address| RcptTo { address, notify: Notify::Unspecified, orcpt: None });
@@ -390,7 +394,8 @@ impl Reception<'_> {
         let numbers = 0..envelope.recipients.len();
         let record = |number| {
             let mut record = Record::of(RecordType::Receipt, self.at, envelope, number);
-            // As PowerMTA has it: here `vmta` is what the message was submitted to.
+            // As in PowerMTA, `vmta` in a receipt row names the pool if the message was submitted
+            // to one.
             if !record.vmta_pool.is_empty() {
                 record.vmta.clone_from(&record.vmta_pool);
             }
@@ -401,7 +406,7 @@ impl Reception<'_> {
     }
 }
 
-/// The header of a message, unless that is longer than any sound one.
+/// Parses the header of a message, and rejects it if it exceeds the size limit.
 fn header(text: &[u8]) -> Result<Headers<'_>, Reply> {
     let too_big = || Reply::new(552, 3, 4, "message header too big");
     Headers::within(text, MAX_HEADER_BYTES).ok_or_else(too_big)
@@ -411,7 +416,7 @@ fn tls_info(tls: &Tls) -> TlsInfo {
     TlsInfo { protocol: tls.protocol.clone(), cipher: tls.cipher.clone() }
 }
 
-/// The fields that do not travel on.
+/// The names of the header fields to remove from the message.
 fn dropped_fields(settings: &SourceSettings) -> Vec<&str> {
     let mut names: Vec<&str> = settings.remove_headers.iter().map(String::as_str).collect();
     if settings.process_x_virtual_mta && !settings.retain_x_virtual_mta {
@@ -446,21 +451,22 @@ fn adds_date(settings: &SourceSettings, headers: &Headers<'_>) -> bool {
     }
 }
 
-/// A job id with the source's `jobid-prefix`.
+/// Prepends the source's `jobid-prefix` to a job id.
 fn with_prefix(settings: &SourceSettings, user: Option<&str>, job: String) -> String {
     let Some(prefix) = &settings.jobid_prefix else { return job };
     let whole = prefix.replace("{auth}", user.unwrap_or_default()) + &job;
     whole.chars().take(MAX_ID_CHARS).collect()
 }
 
-/// An id from a header: without controls, bounded; none when nothing is left.
+/// Sanitises an id from a header field by removing control characters and truncating it. Returns
+/// `None` if the result is empty.
 fn one_line(text: String) -> Option<String> {
     let id: String = text.chars().filter(|c| !c.is_control()).take(MAX_ID_CHARS).collect();
     (!id.is_empty()).then_some(id)
 }
 
-/// Replaces everything before `body_offset` by `section`: in place when it fits into what was
-/// there and the headroom before it, so that the body is not copied.
+/// Replaces everything before `body_offset` with `section`. If the section fits in the old header
+/// plus the headroom, this is done in place and the body is not copied.
 fn prefixed(mut bytes: BytesMut, body_offset: usize, section: &[u8]) -> Bytes {
     if let Some(start) = body_offset.checked_sub(section.len()) {
         bytes[start..body_offset].copy_from_slice(section);
@@ -468,7 +474,8 @@ fn prefixed(mut bytes: BytesMut, body_offset: usize, section: &[u8]) -> Bytes {
         if bytes.capacity() / 2 <= bytes.len() {
             return bytes.freeze();
         }
-        // Its room was made for a longer message, and would be kept as long as this one.
+        // The buffer was allocated for a much larger message. Copy, so that the unused capacity is
+        // not retained as long as the message.
         return Bytes::copy_from_slice(&bytes);
     }
     let mut copy = BytesMut::with_capacity(section.len() + bytes.len() - body_offset);

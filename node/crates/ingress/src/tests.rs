@@ -1,4 +1,4 @@
-//! Listeners and connections over real sockets, with a queue that does as it is told.
+//! Tests of listeners and connections over real sockets, with a fake queue.
 
 use std::future::Future;
 use std::path::Path;
@@ -25,12 +25,13 @@ use crate::submission::{Entrance, Passage};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Keeps what it is given. Each submission waits for a permit and takes the next result.
+/// A fake queue that records submissions. Each submission waits for a permit from `gate`, then
+/// returns the next scripted result.
 struct Store {
     stored: Mutex<Vec<Submission>>,
     results: Mutex<Vec<SubmitError>>,
     pressure: Mutex<Pressure>,
-    /// Has a permit for each submission that came to the gate.
+    /// Gains a permit for each submission that has reached `gate`.
     asked: Semaphore,
     gate: Semaphore,
     ended: Semaphore,
@@ -78,7 +79,7 @@ impl Inbox for Store {
     }
 }
 
-/// Runs a test inside an actix system, within bounded time.
+/// Runs a test inside an actix system, with a timeout.
 fn system<F: Future<Output = ()>>(test: F) {
     actix_rt::System::new().block_on(async {
         tokio::time::timeout(PATIENCE, test).await.expect("the test took too long");
@@ -131,7 +132,7 @@ const LISTENER: &str = "smtp-listener 127.0.0.1:0\n";
 struct Client<S>(BufReader<S>);
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
-    /// The last line of a reply, which must start like this.
+    /// Reads a reply, asserts that its last line begins with `start`, and returns that line.
     async fn expect(&mut self, start: &str) -> String {
         loop {
             let mut line = String::new();
@@ -224,7 +225,7 @@ fn a_message_is_stored_and_then_acknowledged() {
 }
 
 #[test]
-fn a_client_may_write_the_end_of_a_text_by_itself_and_does_not_wait() {
+fn a_separately_written_end_of_data_is_not_delayed() {
     system(async {
         let site = Site::start(LISTENER);
         let mut client = site.greeted().await;
@@ -234,19 +235,19 @@ fn a_client_may_write_the_end_of_a_text_by_itself_and_does_not_wait() {
             client.command("DATA", "354").await;
             let began = monotonic();
             client.send("A: b\r\n\r\ntext\r\n").await;
-            // This client's system keeps that until what came before is acknowledged.
+            // Nagle's algorithm holds this write back until the previous one is acknowledged.
             client.send(".\r\n").await;
             client.expect("250").await;
             times.push(monotonic() - began);
         }
-        // On a new connection acknowledgements come at once anyway.
+        // Skip the first rounds: a new TCP connection sends ACKs immediately anyway.
         let fastest = times[5..].iter().min();
         assert!(fastest < Some(&Duration::from_millis(40)), "{times:?}");
     });
 }
 
 #[test]
-fn starttls_and_the_certificate_of_a_user_are_taken() {
+fn starttls_authenticates_a_user_by_client_certificate() {
     system(async {
         let files = tempfile::tempdir().unwrap();
         let at = |name: &str| files.path().join(name);
@@ -284,7 +285,7 @@ fn starttls_and_the_certificate_of_a_user_are_taken() {
 }
 
 #[test]
-fn tls_from_the_start_offers_no_starttls() {
+fn implicit_tls_offers_no_starttls() {
     system(async {
         let files = tempfile::tempdir().unwrap();
         write_certificate(&files.path().join("server.pem"), "mx.example");
@@ -297,7 +298,7 @@ fn tls_from_the_start_offers_no_starttls() {
         client.command("EHLO client.example", "250").await;
         client.command("STARTTLS", "503 5.5.1").await;
         client.message("A: b\r\n", "250").await;
-        // In clear there is no answer, and nothing is read.
+        // A plaintext client gets no SMTP reply, and its commands are not processed.
         let mut clear = site.connect(0).await;
         clear.send("EHLO x\r\nMAIL FROM:<a@b.example>\r\n").await;
         let mut answer = Vec::new();
@@ -323,7 +324,7 @@ fn connections_over_the_limit_are_refused_until_one_ends() {
 }
 
 #[test]
-fn clients_that_may_wait_are_greeted_when_another_one_goes() {
+fn a_waiting_client_is_greeted_when_a_slot_is_freed() {
     system(async {
         let site = Site::start(&format!("{LISTENER}total-max-smtp-in 1\nsmtp-await-slot yes\n"));
         let mut first = site.greeted().await;
@@ -337,7 +338,7 @@ fn clients_that_may_wait_are_greeted_when_another_one_goes() {
 }
 
 #[test]
-fn a_client_that_waits_over_a_reload_gets_the_new_settings() {
+fn a_client_waiting_during_a_reload_gets_the_new_settings() {
     system(async {
         let lines = |source: &str, waits: &str| {
             format!(
@@ -350,7 +351,8 @@ fn a_client_that_waits_over_a_reload_gets_the_new_settings() {
             let site = Site::start(&lines("open", "yes"));
             let mut first = site.greeted().await;
             let mut second = site.connect(0).await;
-            // By then the second one is accepted, and waits.
+            // By the time this message is stored, the second connection has been accepted and is
+            // waiting.
             first.message("A: b\r\n", "250").await;
             site.config.store(Arc::new(parse(&lines(source, waits))));
             site.ingress.reconfigure().unwrap();
@@ -394,7 +396,7 @@ fn message_bytes_are_bounded_over_all_connections() {
         first.command("DATA", "354").await;
         first.send(&lines).await;
         let mut second = site.greeted().await;
-        // The first one's bytes are counted once they are read.
+        // Wait until the first client's data has been read and counted.
         while site.ingress.shared.admission.bytes_in_flight() < 600_000 {
             tokio::task::yield_now().await;
         }
@@ -427,7 +429,7 @@ fn message_bytes_count_until_their_commit() {
 }
 
 #[test]
-fn the_text_of_a_merge_counts_until_its_messages_are_stored() {
+fn a_merge_template_counts_until_its_messages_are_stored() {
     system(async {
         let source = "<source 127.0.0.1>\n allow-mailmerge yes\n</source>\n";
         let site = Site::start(&format!("{LISTENER}max-bytes-in-flight 1m\n{source}"));
@@ -469,7 +471,7 @@ fn many_recipients_are_counted_as_message_bytes() {
 }
 
 #[test]
-fn a_full_store_takes_no_mail() {
+fn mail_is_deferred_while_the_store_cannot_accept_it() {
     system(async {
         let site = Site::start(LISTENER);
         let mut client = site.greeted().await;
@@ -487,7 +489,7 @@ fn a_full_store_takes_no_mail() {
 const NAMED: &str = "Message-ID: <1@b.example>\r\n\r\ntext";
 
 #[test]
-fn a_message_whose_answer_was_lost_is_not_stored_twice() {
+fn a_message_whose_reply_was_lost_is_not_stored_twice() {
     system(async {
         let site = Site::start(LISTENER);
         let mut client = site.greeted().await;
@@ -497,19 +499,19 @@ fn a_message_whose_answer_was_lost_is_not_stored_twice() {
 
         let mut client = site.greeted().await;
         client.message(NAMED, "250").await;
-        assert_eq!(site.store.count(), 1, "the repetition was stored");
-        // Now the client has gone on after the answer: the next one is meant.
+        assert_eq!(site.store.count(), 1, "the duplicate was stored");
+        // The client continued after the reply, so the next copy is intentional.
         client.message(NAMED, "250").await;
-        assert_eq!(site.store.count(), 2, "a second message was swallowed");
+        assert_eq!(site.store.count(), 2, "an intentional second copy was dropped");
         client.command("QUIT", "221").await;
         site.no_connections().await;
         site.greeted().await.message(NAMED, "250").await;
-        assert_eq!(site.store.count(), 3, "the answer had arrived before QUIT");
+        assert_eq!(site.store.count(), 3, "QUIT shows that the client received the reply");
     });
 }
 
 #[test]
-fn a_client_that_sent_quit_ahead_and_has_gone_has_no_answer() {
+fn a_pipelined_quit_does_not_confirm_the_reply() {
     system(async {
         let site = Site::start(LISTENER);
         site.store.gate.try_acquire_many(1000).unwrap().forget();
@@ -522,12 +524,12 @@ fn a_client_that_sent_quit_ahead_and_has_gone_has_no_answer() {
         site.store.gate.add_permits(1000);
         site.no_connections().await;
         site.greeted().await.message(NAMED, "250").await;
-        assert_eq!(site.store.count(), 1, "the repetition was stored");
+        assert_eq!(site.store.count(), 1, "the duplicate was stored");
     });
 }
 
 #[test]
-fn another_message_is_no_repetition() {
+fn a_different_message_is_not_a_duplicate() {
     system(async {
         let site = Site::start(LISTENER);
         for text in [NAMED, "Message-ID: <1@b.example>\r\n\r\nTEXT", "No: id\r\n", "No: id\r\n"] {
@@ -539,7 +541,7 @@ fn another_message_is_no_repetition() {
 }
 
 #[test]
-fn a_message_of_unknown_fate_is_repeated_under_its_id() {
+fn a_message_with_unknown_outcome_is_retried_under_the_same_id() {
     system(async {
         let site = Site::start(LISTENER);
         let mut client = site.greeted().await;
@@ -551,8 +553,8 @@ fn a_message_of_unknown_fate_is_repeated_under_its_id() {
             let ids = site.store.ids();
             site.store.stored.lock().clear();
             assert_eq!(ids.len(), 3);
-            assert_eq!(ids[0], ids[1], "the queue cannot recognise the repetition");
-            assert_ne!(ids[1], ids[2], "the client had its answer, and means another one");
+            assert_eq!(ids[0], ids[1], "the queue needs the same id to detect the duplicate");
+            assert_ne!(ids[1], ids[2], "a copy sent after a successful reply is a new message");
         }
     });
 }
@@ -575,7 +577,7 @@ fn incoming(config: &Config) -> Incoming {
 }
 
 #[test]
-fn a_commit_that_comes_too_late_is_recognised() {
+fn a_late_commit_is_recognised_on_retry() {
     system(async {
         let store = Store::new(false);
         let config = parse("");
@@ -594,7 +596,7 @@ fn a_commit_that_comes_too_late_is_recognised() {
             }
         };
         assert_eq!(submit().await, 451);
-        assert_eq!(submit().await, 451, "its commit is still awaited");
+        assert_eq!(submit().await, 451, "the commit is still pending");
         store.gate.add_permits(1);
         store.ended.acquire().await.unwrap().forget();
         tokio::task::yield_now().await;
@@ -604,7 +606,7 @@ fn a_commit_that_comes_too_late_is_recognised() {
 }
 
 #[test]
-fn a_drain_finishes_transactions_and_ends_the_rest() {
+fn a_drain_lets_transactions_finish_and_closes_idle_sessions() {
     system(async {
         let site = Site::start(LISTENER);
         let address = site.ingress.addresses()[0];
@@ -620,7 +622,7 @@ fn a_drain_finishes_transactions_and_ends_the_rest() {
         tokio::join!(site.ingress.drain(PATIENCE), clients);
         assert_eq!(site.ingress.counters().figures().connections, 0);
         assert!(site.ingress.addresses().is_empty());
-        // The socket is closed by the actor, which may be a little later.
+        // The actor closes the socket asynchronously, so wait for it.
         while TcpStream::connect(address).await.is_ok() {
             tokio::task::yield_now().await;
         }
@@ -646,7 +648,7 @@ fn a_node_that_declines_answers_421_until_it_accepts_again() {
 }
 
 #[test]
-fn a_drain_ends_clients_that_do_not_go_on() {
+fn a_drain_closes_stalled_clients_after_the_grace_period() {
     system(async {
         let site = Site::start(LISTENER);
         let mut stuck = site.greeted().await;
@@ -686,7 +688,7 @@ fn a_reload_opens_and_closes_listeners_and_keeps_the_others() {
 }
 
 #[test]
-fn a_client_that_stays_over_a_reload_sends_by_the_virtual_mta_of_now() {
+fn an_open_connection_uses_the_new_virtual_mta_after_a_reload() {
     system(async {
         let lines = |vmta: &str| {
             format!(
@@ -702,12 +704,12 @@ fn a_client_that_stays_over_a_reload_sends_by_the_virtual_mta_of_now() {
         client.message("A: b\r\n", "250").await;
         let stored = site.store.stored.lock();
         let vmtas = stored.iter().map(|one| one.envelope.recipients[0].queue.vmta.as_str());
-        assert_eq!(vmtas.collect::<Vec<_>>(), ["old", "new"], "that would bounce");
+        assert_eq!(vmtas.collect::<Vec<_>>(), ["old", "new"], "mail for a removed virtual MTA would bounce");
     });
 }
 
 #[test]
-fn a_reload_ends_sessions_that_could_not_go_on_as_they_are() {
+fn a_reload_closes_sessions_whose_login_or_extensions_changed() {
     system(async {
         let lines = |password: &str, chunking: &str| {
             format!(
@@ -751,20 +753,20 @@ const PROXIED: &str = "smtp-listener 127.0.0.1:0 proxy-protocol=yes\n\
      <source 0/0>\n always-allow-relaying no\n</source>\n\
      <source 192.0.2.0/24>\n always-allow-relaying yes\n</source>\n";
 
-/// A header of version 2 for 192.0.2.7:1, connected to 198.51.100.1:465.
+/// A PROXY version 2 header for client 192.0.2.7:1, connected to 198.51.100.1:465.
 const PROXY_V2: &[u8] =
     b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x0c\xc0\x00\x02\x07\xc6\x33\x64\x01\x00\x01\x01\xd1";
 
 async fn answer(stream: &mut TcpStream, sent: &[u8]) -> Vec<u8> {
     let mut answer = Vec::new();
     stream.write_all(sent).await.unwrap();
-    // How the connection ends is no matter: there may be bytes that nobody took.
+    // Ignore errors: the server may reset the connection because of unread input.
     let _ = tokio::io::AsyncReadExt::read_to_end(stream, &mut answer).await;
     answer
 }
 
 #[test]
-fn the_client_that_a_proxy_names_counts_everywhere() {
+fn the_client_address_from_the_proxy_header_is_used_everywhere() {
     system(async {
         let site = Site::start(PROXIED);
         let mut client = site.connect(0).await;
@@ -780,7 +782,7 @@ fn the_client_that_a_proxy_names_counts_everywhere() {
             let text = String::from_utf8(stored[0].body.to_vec()).unwrap();
             assert!(text.starts_with("Received: from client.example ([192.0.2.7])"), "{text}");
         }
-        // Another client by the same proxy has no such rights, and the proxy itself has none.
+        // Neither another client behind the same proxy nor the proxy itself may relay.
         for header in ["PROXY TCP4 203.0.113.7 198.51.100.1 1 25\r\n", "PROXY UNKNOWN\r\n"] {
             let mut client = site.connect(0).await;
             client.send(header).await;
@@ -793,7 +795,7 @@ fn the_client_that_a_proxy_names_counts_everywhere() {
 }
 
 #[test]
-fn strangers_leave_room_for_those_who_may_send_to_anybody() {
+fn untrusted_clients_leave_memory_for_clients_that_may_relay() {
     system(async {
         let limits = "relay-domain d.example\nmax-bytes-in-flight 1m\n";
         let site = Site::start(&format!("{limits}{PROXIED}"));
@@ -819,7 +821,7 @@ fn strangers_leave_room_for_those_who_may_send_to_anybody() {
 }
 
 #[test]
-fn nothing_is_said_to_whoever_sends_no_header() {
+fn a_connection_without_a_proxy_header_gets_no_reply() {
     system(async {
         let site = Site::start(PROXIED);
         for sent in [&b"EHLO client.example\r\n"[..], b"PROXY TCP4 192.0.2.7\r\n", b"\x16\x03\x01"]
@@ -832,7 +834,7 @@ fn nothing_is_said_to_whoever_sends_no_header() {
 }
 
 #[test]
-fn others_than_trusted_proxies_are_refused() {
+fn untrusted_proxies_are_refused() {
     system(async {
         let site = Site::start(&PROXIED.replace("source 127.0.0.1", "source 10.0.0.0/8"));
         let mut client = TcpStream::connect(site.ingress.addresses()[0]).await.unwrap();
@@ -846,7 +848,7 @@ fn others_than_trusted_proxies_are_refused() {
 }
 
 #[test]
-fn a_client_that_speaks_early_is_known_behind_a_proxy_too() {
+fn an_early_talker_is_detected_behind_a_proxy() {
     system(async {
         let site = Site::start(PROXIED);
         let mut client = TcpStream::connect(site.ingress.addresses()[0]).await.unwrap();
@@ -857,7 +859,7 @@ fn a_client_that_speaks_early_is_known_behind_a_proxy_too() {
 }
 
 #[test]
-fn a_header_comes_before_tls_from_the_start() {
+fn the_proxy_header_precedes_implicit_tls() {
     system(async {
         let files = tempfile::tempdir().unwrap();
         write_certificate(&files.path().join("server.pem"), "mx.example");
@@ -868,8 +870,8 @@ fn a_header_comes_before_tls_from_the_start() {
              smtp-server-tls-certificate {here}/server.pem\n"
         ));
         let mut stream = TcpStream::connect(site.ingress.addresses()[0]).await.unwrap();
-        // What is written before the cork is pulled travels together: the hello of TLS comes in
-        // the segment of the header.
+        // `TCP_CORK` merges the writes, so the TLS `ClientHello` arrives in the same segment as the
+        // PROXY header.
         let cork = |on| socket2::SockRef::from(&stream).set_tcp_cork(on).unwrap();
         cork(true);
         stream.write_all(PROXY_V2).await.unwrap();
@@ -888,7 +890,7 @@ fn a_header_comes_before_tls_from_the_start() {
 }
 
 #[test]
-fn signatures_are_looked_at_before_a_message_becomes_several() {
+fn dkim_is_verified_before_verp_splits_a_message() {
     system(async {
         let source = "<source 127.0.0.1>\n verp-default yes\n check-dkim-inbound yes\n</source>\n";
         let site = Site::start(&format!("{LISTENER}{source}"));
@@ -904,7 +906,7 @@ fn signatures_are_looked_at_before_a_message_becomes_several() {
 }
 
 #[test]
-fn a_copy_has_not_the_return_path_that_names_the_recipient() {
+fn a_bcc_copy_does_not_use_the_verp_return_path() {
     system(async {
         let source = "<source 127.0.0.1>\n verp-default yes\n bcc archive@e.example\n \
             allow-mailmerge yes\n</source>\n";
@@ -940,7 +942,7 @@ fn a_copy_has_not_the_return_path_that_names_the_recipient() {
 const MERGING: &str = "smtp-listener 127.0.0.1:0\n<source 127.0.0.1>\n allow-mailmerge yes\n\
     reject-invalid-virtual-mta yes\n max-message-size 1000\n</source>\n";
 
-/// Sends a merge to these recipients, with what is said about each.
+/// Sends a mail merge to the given recipients, each with its variables.
 async fn merge(client: &mut Client<TcpStream>, recipients: &[(&str, &str)], answer: &str) {
     client.command("XMRG FROM:<a@b.example>", "250").await;
     for (address, variables) in recipients {
@@ -952,7 +954,7 @@ async fn merge(client: &mut Client<TcpStream>, recipients: &[(&str, &str)], answ
 }
 
 #[test]
-fn a_merge_that_failed_goes_on_with_the_same_ids() {
+fn a_failed_merge_is_retried_with_the_same_ids() {
     system(async {
         let site = Site::start(MERGING);
         let mut client = site.greeted().await;
@@ -963,16 +965,16 @@ fn a_merge_that_failed_goes_on_with_the_same_ids() {
         let mut client = site.greeted().await;
         merge(&mut client, &recipients, "250").await;
         let ids = site.store.ids();
-        assert_eq!((ids.len(), &ids[..2]), (4, &ids[2..]), "the queue cannot tell what it has");
+        assert_eq!((ids.len(), &ids[..2]), (4, &ids[2..]), "the queue needs the same ids to detect duplicates");
         assert_ne!(ids[0], ids[1]);
-        // The client has the answer, and sends the same on purpose.
+        // The client received the reply, so sending the merge again is intentional.
         merge(&mut client, &recipients, "250").await;
         assert!(!ids.contains(&site.store.ids()[4]));
     });
 }
 
 #[test]
-fn a_merge_whose_client_hung_up_before_the_answer_is_recognised() {
+fn a_merge_is_deduplicated_if_the_client_disconnected_before_the_reply() {
     system(async {
         let site = Site::start(MERGING);
         site.store.gate.try_acquire_many(1000).unwrap().forget();
@@ -991,12 +993,12 @@ fn a_merge_whose_client_hung_up_before_the_answer_is_recognised() {
         merge(&mut client, &[("c@d.example", "name=C")], "250").await;
         let ids = site.store.ids();
         assert_eq!(ids[0], ids[2]);
-        assert_ne!(ids[0], ids[1], "another value is another message");
+        assert_ne!(ids[0], ids[1], "different variables make a different message");
     });
 }
 
 #[test]
-fn a_client_that_has_ended_its_side_hears_what_became_of_its_merge() {
+fn a_half_closed_client_still_gets_the_reply_to_its_merge() {
     system(async {
         let site = Site::start(MERGING);
         site.store.gate.try_acquire_many(1000).unwrap().forget();
@@ -1013,7 +1015,7 @@ fn a_client_that_has_ended_its_side_hears_what_became_of_its_merge() {
 }
 
 #[test]
-fn a_merge_sent_again_after_its_answer_is_another_one_without_message_id() {
+fn a_merge_without_message_id_resent_after_its_reply_is_a_new_merge() {
     system(async {
         let site = Site::start(MERGING);
         for _ in 0..2 {
@@ -1023,12 +1025,12 @@ fn a_merge_sent_again_after_its_answer_is_another_one_without_message_id() {
             site.no_connections().await;
         }
         let ids = site.store.ids();
-        assert_ne!(ids[0], ids[1], "the second one was swallowed");
+        assert_ne!(ids[0], ids[1], "the second merge was treated as a duplicate");
     });
 }
 
 #[test]
-fn nothing_of_a_merge_is_stored_when_one_message_is_refused_for_good() {
+fn no_message_of_a_merge_is_stored_if_one_is_rejected_permanently() {
     system(async {
         let site = Site::start(MERGING);
         let mut client = site.greeted().await;

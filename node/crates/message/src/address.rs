@@ -1,33 +1,35 @@
-//! Mail addresses as SMTP paths carry them (RFC 5321 4.1.2, RFC 6531).
+//! Mail addresses as they appear in SMTP paths (RFC 5321 4.1.2, RFC 6531).
 //!
-//! Owns what an address may look like. Refuses control characters, unbalanced quotes, empty labels
-//! and paths over 256 octets (RFC 5321 4.5.3.1.3), so that an address can be written into a command
-//! line, a header or a row without further thought. The 64 octets of a local part are not held
-//! against anybody: return paths that encode the recipient exceed them every day. Nor are dots at its
-//! ends, or one behind another: there are such mailboxes. Other servers get their names in quotes.
+//! Parsing rejects control characters, unbalanced quotes, empty labels and paths over 256 octets
+//! (RFC 5321 4.5.3.1.3), so an address can be written into a command, a header or an accounting row
+//! without escaping.
+//!
+//! Two rules are relaxed. The 64-octet limit on local parts is not enforced, because VERP return
+//! paths routinely exceed it. Leading, trailing and consecutive dots are allowed, because such
+//! mailboxes exist; these local parts are quoted when sent to other servers.
 
 use std::borrow::Cow;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
-/// Octets of a domain (RFC 5321 4.5.3.1.2).
+/// Maximum octets of a domain (RFC 5321 4.5.3.1.2).
 const MAX_DOMAIN_BYTES: usize = 255;
-/// Octets of a path with its brackets (RFC 5321 4.5.3.1.3).
+/// Maximum octets of a path, including its angle brackets (RFC 5321 4.5.3.1.3).
 const MAX_PATH_BYTES: usize = 256;
-/// Octets of one label of a domain name (RFC 1035 2.3.4).
+/// Maximum octets of one label of a domain name (RFC 1035 2.3.4).
 const MAX_LABEL_BYTES: usize = 63;
 
-/// Why a text is not an address.
+/// Why a string is not a valid address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// There is nothing before the `@`, or nothing at all.
+    /// The string is empty or has nothing before the `@`.
     #[error("empty local part")]
     EmptyLocal,
-    /// The local part is neither atoms and dots nor a quoted string.
+    /// The local part is neither dot-separated atoms nor a quoted string.
     #[error("bad local part")]
     BadLocal,
-    /// A bare name that is not `postmaster`.
+    /// The address has no domain and is not `postmaster`.
     #[error("domain missing")]
     NoDomain,
     /// The domain is over 255 octets, or a label over 63.
@@ -36,7 +38,7 @@ pub enum AddressError {
     /// The domain is neither a host name nor an address literal.
     #[error("bad domain")]
     BadDomain,
-    /// Brackets or source route are malformed.
+    /// The angle brackets or the source route are malformed.
     #[error("bad path")]
     BadPath,
     /// The path is over 256 octets.
@@ -46,25 +48,26 @@ pub enum AddressError {
 
 /// A mailbox: local part and domain.
 ///
-/// Values are checked when they are made, so an address never holds CR, LF, NUL or a control
-/// character and its text form always reads back to the same value. Rows and replies show it as it was
-/// given; other servers get its [`Self::standard`] form. What is [`Self::malformed`] is shown, and never
-/// sent to.
+/// Addresses are validated on construction, so they never contain CR, LF, NUL or other control
+/// characters, and their text form always parses back to the same value. Accounting rows and
+/// replies show an address as it was given; other servers get its [`Self::standard`] form. A
+/// [`Self::malformed`] address is only displayed and is never delivered to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Address {
     text: String,
-    /// How much of the text is the local part.
+    /// The length of the local part within `text`.
     local_bytes: usize,
 }
 
 impl Address {
-    /// Reads `local@domain` without brackets, or `postmaster` alone (RFC 5321 4.5.1).
+    /// Parses `local@domain` without brackets, or a bare `postmaster` (RFC 5321 4.5.1).
     ///
-    /// UTF-8 is taken in both parts; ask [`Self::is_ascii`] where `SMTPUTF8` was not given.
+    /// UTF-8 is accepted in both parts; check [`Self::is_ascii`] if the client did not request
+    /// `SMTPUTF8`.
     ///
     /// # Errors
     ///
-    /// Says which part is wrong.
+    /// The error says which part is invalid.
     pub fn parse(text: &str) -> Result<Self, AddressError> {
         if text.len() + "<>".len() > MAX_PATH_BYTES {
             return Err(AddressError::PathTooLong);
@@ -72,7 +75,7 @@ impl Address {
         let at = local_end(text)?;
         let (local, rest) = text.split_at(at);
         check_local(local)?;
-        // There has to be room for the quotes that it may be sent with.
+        // A local part with stray dots is sent in quotes, which must also fit in the limit.
         if text.len() + "<\"\">".len() > MAX_PATH_BYTES && has_stray_dots(local) {
             return Err(AddressError::PathTooLong);
         }
@@ -89,20 +92,21 @@ impl Address {
         }
     }
 
-    /// Reads a forward path, which many clients send without its brackets. A source route in them is
-    /// checked and dropped, as RFC 5321 appendix C asks.
+    /// Parses a forward path. The angle brackets are optional, because many clients omit them. A
+    /// source route is validated and then dropped, as RFC 5321 appendix C recommends.
     ///
     /// # Errors
     ///
-    /// As for [`Self::parse`], and for bad brackets or a bad route.
+    /// Fails like [`Self::parse`], and also for malformed brackets or a malformed route.
     pub fn parse_path(text: &str) -> Result<Self, AddressError> {
         let Some(opened) = text.strip_prefix('<') else { return Self::parse(text) };
         let inner = opened.strip_suffix('>').ok_or(AddressError::BadPath)?;
         Self::parse(without_route(inner)?)
     }
 
-    /// What a client gave as a recipient without being an address (`accept-invalid-recipients`). All
-    /// of it is the local part. None for what is empty, too long, or not to be shown.
+    /// Wraps a recipient string that is not a valid address (`accept-invalid-recipients`). The
+    /// whole string becomes the local part. Returns `None` if it is empty, too long or contains
+    /// control characters.
     #[must_use]
     pub fn malformed(text: &str) -> Option<Self> {
         let is_fit = !text.is_empty()
@@ -111,7 +115,8 @@ impl Address {
         is_fit.then(|| Self { text: text.to_owned(), local_bytes: text.len() })
     }
 
-    /// Is it no address at all? Without a domain there is only `postmaster`.
+    /// Whether this is not a valid address. The only valid address without a domain is
+    /// `postmaster`.
     #[must_use]
     pub fn is_malformed(&self) -> bool {
         self.local_bytes == self.text.len() && !self.text.eq_ignore_ascii_case("postmaster")
@@ -129,15 +134,15 @@ impl Address {
         self.text.get(self.local_bytes + "@".len()..).unwrap_or_default()
     }
 
-    /// The domain in the one form that routing and queues use: A-labels in lower case (RFC 5890),
-    /// literals in their canonical text; empty for `<postmaster>`.
+    /// The canonical form of the domain, used for routing and queue names: lower-case A-labels (RFC
+    /// 5890), or the canonical text of an address literal. Empty for `<postmaster>`.
     #[must_use]
     pub fn domain_key(&self) -> String {
         domain_key(self.domain())
     }
 
-    /// The address as RFC 5321 4.1.2 has it, for commands and headers: a local part whose dots are out of
-    /// place stands in quotes.
+    /// The address in strict RFC 5321 4.1.2 syntax, for commands and headers. A local part with
+    /// leading, trailing or consecutive dots is quoted.
     #[must_use]
     pub fn standard(&self) -> Cow<'_, str> {
         match self.standard_local() {
@@ -153,33 +158,33 @@ impl Address {
         if has_stray_dots(local) { format!("\"{local}\"").into() } else { local.into() }
     }
 
-    /// The address without quotes that it does not need: for people, and for comparisons that mind case.
+    /// The address without unnecessary quotes, for display and case-sensitive comparison.
     #[must_use]
     pub fn unquoted(&self) -> Cow<'_, str> {
         unquoted(&self.text)
     }
 
-    /// The same text for the same mailbox, however it is written. Case does not matter, as to nearly
-    /// every server.
+    /// A normalised key that is equal for all spellings of the same mailbox. It ignores case, as
+    /// nearly all servers do.
     #[must_use]
     pub fn mailbox(&self) -> String {
         format!("{}@{}", unquoted(self.local()).to_lowercase(), self.domain_key())
     }
 
-    /// The same with the domain in A-labels, as servers without `SMTPUTF8` know it.
+    /// The address with its domain converted to A-labels, for servers without `SMTPUTF8`.
     #[must_use]
     pub fn with_a_labels(&self) -> Self {
         let text = format!("{}@{}", self.local(), self.domain_key());
         Self { text, local_bytes: self.local_bytes }
     }
 
-    /// The address of a literal domain, `[192.0.2.1]` or `[IPv6:2001:db8::1]`.
+    /// The IP address, if the domain is a literal such as `[192.0.2.1]` or `[IPv6:2001:db8::1]`.
     #[must_use]
     pub fn literal(&self) -> Option<IpAddr> {
         parse_literal(self.domain())
     }
 
-    /// True when the address can travel without `SMTPUTF8`.
+    /// Whether the address can be sent without `SMTPUTF8`.
     #[must_use]
     pub fn is_ascii(&self) -> bool {
         self.text.is_ascii()
@@ -200,22 +205,23 @@ impl FromStr for Address {
     }
 }
 
-/// `MAIL FROM`: an address, or nothing for notices that must not be answered.
+/// The argument of `MAIL FROM`: an address, or the null path used by DSNs and other mail that must
+/// not bounce.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ReversePath {
-    /// `<>`.
+    /// The null path, `<>`.
     Null,
-    /// `<address>`.
+    /// A sender address, `<address>`.
     Address(Address),
 }
 
 impl ReversePath {
-    /// Reads a reverse path with brackets (`<>`, `<a@b>`, `<@route:a@b>`), or the text form that
-    /// this type prints: an address, or nothing for the null path.
+    /// Parses a reverse path with brackets (`<>`, `<a@b>`, `<@route:a@b>`), or this type's display
+    /// form: an address, or the empty string for the null path.
     ///
     /// # Errors
     ///
-    /// As for [`Address::parse_path`].
+    /// See [`Address::parse_path`].
     pub fn parse(text: &str) -> Result<Self, AddressError> {
         match text {
             "" | "<>" => Ok(Self::Null),
@@ -223,7 +229,7 @@ impl ReversePath {
         }
     }
 
-    /// The address, if there is one.
+    /// The address, or `None` for the null path.
     #[must_use]
     pub const fn address(&self) -> Option<&Address> {
         match self {
@@ -232,13 +238,13 @@ impl ReversePath {
         }
     }
 
-    /// As [`Address::standard`]; empty for the null path.
+    /// Like [`Address::standard`], but empty for the null path.
     #[must_use]
     pub fn standard(&self) -> Cow<'_, str> {
         self.address().map_or(Cow::Borrowed(""), Address::standard)
     }
 
-    /// True when the path can travel without `SMTPUTF8`.
+    /// Whether the path can be sent without `SMTPUTF8`.
     #[must_use]
     pub fn is_ascii(&self) -> bool {
         self.address().is_none_or(Address::is_ascii)
@@ -255,8 +261,9 @@ impl fmt::Display for ReversePath {
     }
 }
 
-/// Splits a path off the front of command arguments: with its brackets, or up to a blank where it has
-/// none. What stands in quotes does not end it. None when there is no complete path.
+/// Splits a path off the front of a command's arguments. The path ends at its closing bracket, or
+/// at a space if it has no brackets; quoted characters do not end it. Returns `None` if there is no
+/// complete path.
 #[must_use]
 pub fn split_path(text: &str) -> Option<(&str, &str)> {
     match text.as_bytes().first()? {
@@ -265,7 +272,7 @@ pub fn split_path(text: &str) -> Option<(&str, &str)> {
     }
 }
 
-/// The first `end` that does not stand in quotes.
+/// The position of the first `end` byte outside quotes.
 fn path_end(text: &str, end: u8) -> Option<usize> {
     let first = memchr::memchr2(end, b'"', text.as_bytes())?;
     if text.as_bytes()[first] == end {
@@ -285,7 +292,8 @@ fn path_end(text: &str, end: u8) -> Option<usize> {
     None
 }
 
-/// A domain as routing compares it: A-labels in lower case, literals in canonical text.
+/// The canonical form of a domain for routing: lower-case A-labels, or the canonical text of an
+/// address literal.
 #[must_use]
 pub fn domain_key(domain: &str) -> String {
     match parse_literal(domain) {
@@ -295,13 +303,13 @@ pub fn domain_key(domain: &str) -> String {
     }
 }
 
-/// Checks a host name or address literal, as in `EHLO` and after `@`.
+/// Validates a host name or address literal, as used in `EHLO` and after `@`.
 ///
-/// Underscores are taken: they are in use, and nothing breaks by them.
+/// Underscores are allowed, because they occur in practice and do no harm.
 ///
 /// # Errors
 ///
-/// Says whether it is too long or malformed.
+/// Fails if the domain is too long or malformed.
 pub fn check_domain(domain: &str) -> Result<(), AddressError> {
     if domain.len() > MAX_DOMAIN_BYTES {
         return Err(AddressError::DomainTooLong);
@@ -338,7 +346,7 @@ fn check_labels(domain: &str) -> Result<(), AddressError> {
     Ok(())
 }
 
-/// None when IDNA does not know what to do with it.
+/// Converts a domain to lower-case A-labels. Returns `None` if IDNA conversion fails.
 fn to_a_labels(domain: &str) -> Option<String> {
     if domain.is_ascii() {
         return Some(domain.to_ascii_lowercase());
@@ -346,8 +354,8 @@ fn to_a_labels(domain: &str) -> Option<String> {
     idna::domain_to_ascii(domain).ok().filter(|ascii| !ascii.is_empty())
 }
 
-/// Reads `[192.0.2.1]` and `[IPv6:2001:db8::1]`. General literals of other kinds are refused:
-/// there is no way to route them.
+/// Parses `[192.0.2.1]` and `[IPv6:2001:db8::1]`. Other general address literals are rejected,
+/// because they cannot be routed.
 fn parse_literal(text: &str) -> Option<IpAddr> {
     let inner = text.strip_prefix('[')?.strip_suffix(']')?;
     match inner.get(..5) {
@@ -358,7 +366,7 @@ fn parse_literal(text: &str) -> Option<IpAddr> {
     }
 }
 
-/// Where the local part ends: at the `@`, or at the end of the text.
+/// The position where the local part ends: the `@`, or the end of the string.
 fn local_end(text: &str) -> Result<usize, AddressError> {
     if !text.starts_with('"') {
         return Ok(text.find('@').unwrap_or(text.len()));
@@ -390,7 +398,8 @@ fn check_local(local: &str) -> Result<(), AddressError> {
     if well_formed { Ok(()) } else { Err(AddressError::BadLocal) }
 }
 
-/// Does a local part without quotes have dots where RFC 5321 4.1.2 has none?
+/// Whether an unquoted local part has leading, trailing or consecutive dots, which RFC 5321 4.1.2
+/// forbids.
 fn has_stray_dots(local: &str) -> bool {
     match local.as_bytes() {
         [b'"', ..] => false,
@@ -399,7 +408,8 @@ fn has_stray_dots(local: &str) -> bool {
     }
 }
 
-/// `qtextSMTP`, `quoted-pairSMTP` (RFC 5321 4.1.2) and UTF-8 (RFC 6531 3.3).
+/// Whether a character may appear in a quoted string: `qtextSMTP`, `quoted-pairSMTP` (RFC 5321
+/// 4.1.2) or UTF-8 (RFC 6531 3.3).
 fn is_quotable(c: char) -> bool {
     matches!(c, ' '..='~') || is_utf8_text(c)
 }
@@ -412,7 +422,7 @@ fn is_utf8_text(c: char) -> bool {
     !c.is_ascii() && !c.is_control()
 }
 
-/// What follows `@one,@two:` in a path (RFC 5321 4.1.2 `A-d-l`).
+/// Validates and strips a source route such as `@one,@two:` (`A-d-l` in RFC 5321 4.1.2).
 fn without_route(path: &str) -> Result<&str, AddressError> {
     if !path.starts_with('@') {
         return Ok(path);
@@ -428,7 +438,7 @@ fn without_route(path: &str) -> Result<&str, AddressError> {
     Ok(&path[colon + 1..])
 }
 
-/// The colon that ends a route; those inside IPv6 literals do not.
+/// The position of the colon that ends a source route, skipping colons inside IPv6 literals.
 fn route_end(path: &str) -> Option<usize> {
     let mut in_literal = false;
     for (i, byte) in path.bytes().enumerate() {

@@ -1,4 +1,4 @@
-//! Values of ESMTP parameters that the envelope keeps.
+//! ESMTP parameter values that are stored in the envelope.
 
 /// `BODY=` of RFC 6152 and RFC 3030.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -10,28 +10,30 @@ pub enum BodyType {
     EightBitMime,
 }
 
-/// `RET=`: how much of the message a failure notice returns.
+/// `RET=`: how much of the message a failure DSN returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ret {
     /// The whole message.
     Full,
-    /// Its headers.
+    /// Only the header of the message.
     Headers,
 }
 
-/// What the sender wants of encryption on the whole way (RFC 8689).
+/// The sender's TLS requirement for every hop (RFC 8689).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum RequireTls {
-    /// Nothing: the configuration and the recipient's domain decide.
+    /// No requirement: the configuration and the recipient domain's policy decide.
     #[default]
     Unasked,
-    /// `REQUIRETLS`: verified TLS to servers that promise the same, or no delivery.
+    /// `REQUIRETLS`: deliver only over verified TLS, and only to servers that also support
+    /// `REQUIRETLS`.
     Required,
-    /// `TLS-Required: no`: policies of the recipient's domain do not hold the message up.
+    /// `TLS-Required: no`: the recipient domain's TLS policies do not block delivery.
     NotRequired,
 }
 
-/// `NOTIFY=`; the default (RFC 3461 4.1) is failure, and delay at the server's choice.
+/// `NOTIFY=`: which events cause a DSN. The default (RFC 3461 4.1) is failure, plus delay at the
+/// server's discretion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Notify {
     /// The parameter was not given.
@@ -51,7 +53,7 @@ pub enum Notify {
 }
 
 impl Notify {
-    /// Reads `NEVER`, or a list of `SUCCESS`, `FAILURE`, `DELAY` in which none is repeated.
+    /// Parses `NEVER`, or a list of `SUCCESS`, `FAILURE` and `DELAY` without repeats.
     #[must_use]
     pub fn parse(value: &str) -> Option<Self> {
         if value.eq_ignore_ascii_case("NEVER") {
@@ -72,7 +74,7 @@ impl Notify {
         Some(Self::On { success, failure, delay })
     }
 
-    /// Does a failure cause a notice?
+    /// Whether a failure causes a DSN.
     #[must_use]
     pub const fn failure(self) -> bool {
         match self {
@@ -82,7 +84,7 @@ impl Notify {
         }
     }
 
-    /// Does a delay cause a notice?
+    /// Whether a delay causes a DSN.
     #[must_use]
     pub const fn delay(self) -> bool {
         match self {
@@ -91,7 +93,7 @@ impl Notify {
         }
     }
 
-    /// Does a delivery cause a notice?
+    /// Whether a successful delivery causes a DSN.
     #[must_use]
     pub const fn success(self) -> bool {
         match self {
@@ -106,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notify_reads_lists_without_repeats() {
+    fn notify_parses_lists_without_repeats() {
         fn check(value: &str, expected: Option<(bool, bool, bool)>) {
             let got = Notify::parse(value).map(|n| (n.success(), n.failure(), n.delay()));
             assert_eq!(got, expected, "{value:?}");

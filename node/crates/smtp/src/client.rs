@@ -1,12 +1,12 @@
-//! SMTP client as a state machine (RFC 5321, 2920, 3030, 3207, 3461, 4954, 6152, 6531).
+//! The SMTP client state machine (RFC 5321, 2920, 3030, 3207, 3461, 4954, 6152, 6531).
 //!
-//! The caller owns the connection: it gives [`Client::receive`] what comes, sends what
-//! [`Client::transmit`] gives, acts on [`Client::poll`], and calls [`Client::expire`] when
-//! [`Client::deadline`] has passed. It decides about TLS after [`Event::Hello`] and allows the end
-//! of each message after [`Event::Finishing`].
+//! The caller owns the connection. It passes input to [`Client::receive`], sends the output of
+//! [`Client::transmit`], handles the events from [`Client::poll`], and calls [`Client::expire`]
+//! once [`Client::deadline`] has passed. It decides whether to use TLS after [`Event::Hello`], and
+//! approves the end of each message after [`Event::Finishing`].
 //!
-//! Refuses to speak on after a byte too many before the TLS handshake, after anything that is not
-//! an SMTP reply, and after 421.
+//! The client ends the session if extra bytes arrive before the TLS handshake, if the input is not
+//! an SMTP reply, or on a 421 reply.
 
 mod auth;
 mod body;
@@ -36,7 +36,7 @@ pub use self::reply_parser::{Answer, AnswerError};
 use self::transaction::{Course, Next};
 pub use self::transaction::{Rcpt, Transaction};
 
-/// Lines of dialogue that are kept until the caller takes them.
+/// Maximum number of transcript lines buffered for the caller.
 const DIALOGUE_MAX: usize = 2000;
 
 #[derive(Debug)]
@@ -45,7 +45,7 @@ enum State {
     Hello {
         by_helo: bool,
     },
-    /// EHLO is answered and the caller decides about TLS.
+    /// The server has replied to EHLO, and the caller must decide whether to use TLS.
     Choosing,
     StartTls,
     Handshake,
@@ -53,17 +53,18 @@ enum State {
     Ready,
     Envelope(Box<Course>),
     Body(Box<Course>, BodyWriter),
-    /// The caller decides whether the message may end.
+    /// Waiting for the caller's approval to send the end of the message.
     Finishing(Box<Course>, BodyWriter),
-    /// Everything is handed out, perhaps with the first commands of another message behind it.
+    /// The whole message has been output, possibly followed by the pipelined first commands of the
+    /// next message.
     End(Box<Course>, Option<Box<Course>>),
-    /// The server will not have us; only QUIT is left to say.
+    /// The server has refused the session. Only QUIT can still be sent.
     Refused,
     Quit,
     Gone,
 }
 
-/// One session with one server.
+/// One SMTP session with a remote server.
 #[derive(Debug)]
 pub struct Client {
     profile: Profile,
@@ -81,7 +82,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A session on a connection that was just made: the server speaks first.
+    /// Creates a session for a new connection. It starts by waiting for the server's greeting.
     #[must_use]
     pub fn new(profile: Profile, now: Instant) -> Self {
         let deadline = Some(now + profile.timeout(Phase::Greeting));
@@ -101,36 +102,36 @@ impl Client {
         }
     }
 
-    /// What the server offers, by its last answer to EHLO.
+    /// The extensions that the server advertised in its last EHLO reply.
     #[must_use]
     pub const fn extensions(&self) -> &Extensions {
         &self.extensions
     }
 
-    /// When [`Self::expire`] is to be called, if nothing happens before.
+    /// When to call [`Self::expire`] if nothing happens earlier.
     #[must_use]
     pub const fn deadline(&self) -> Option<Instant> {
         self.deadline
     }
 
-    /// The next thing for the caller to know.
+    /// Returns the next event for the caller.
     pub fn poll(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
 
-    /// The next line of the dialogue, if the profile keeps it.
+    /// Returns the next line of the SMTP transcript, if the options enable recording it.
     pub fn take_line(&mut self) -> Option<Line> {
         self.dialogue.pop_front()
     }
 
-    /// The next reply, and what it answered, if the profile keeps them. There are no more than
-    /// commands that went out together.
+    /// Returns the next reply and the phase that it belongs to, if the options enable recording
+    /// replies. The number buffered is bounded by the number of pipelined commands.
     pub fn take_reply(&mut self) -> Option<(Phase, Answer)> {
         self.replies.pop_front()
     }
 
-    /// The next bytes to send. Parts of a message come one by one, so that the caller's buffer
-    /// stays small.
+    /// Returns the next bytes to send. Message data is returned in slices, so that the caller's
+    /// buffer stays small.
     pub fn transmit(&mut self, now: Instant) -> Option<Bytes> {
         if let Some(bytes) = self.out.pop_front() {
             return Some(bytes);
@@ -147,12 +148,14 @@ impl Client {
         None
     }
 
-    /// The same, if it is there already and shorter than `most`: it can go out behind what came before.
+    /// Returns the next queued output if it is shorter than `most` bytes, so that the caller can
+    /// coalesce it with the previous write.
     pub fn transmit_short(&mut self, most: usize) -> Option<Bytes> {
         self.out.pop_front_if(|bytes| bytes.len() < most)
     }
 
-    /// All that [`Self::transmit`] gave is on its way: the wait for the answer begins now.
+    /// Reports that all output from [`Self::transmit`] has been written. The reply timeout starts
+    /// now.
     pub fn transmitted(&mut self, now: Instant) {
         self.let_end_follow();
         if self.deadline.is_some() {
@@ -160,7 +163,7 @@ impl Client {
         }
     }
 
-    /// Bytes came.
+    /// Processes bytes received from the server.
     pub fn receive(&mut self, now: Instant, mut input: &[u8]) {
         while !input.is_empty() && !matches!(self.state, State::Gone) {
             match self.reader.read(&mut input) {
@@ -171,13 +174,14 @@ impl Client {
         }
     }
 
-    /// The connection ended; `cause` is what the system says, empty for an orderly end.
+    /// Reports that the connection has ended. `cause` is the system's error text, or empty for an
+    /// orderly close.
     pub fn connection_closed(&mut self, cause: &str) {
         let phase = self.phase();
         self.over(Failure::Closed { phase, cause: cause.to_owned() });
     }
 
-    /// Acts on a deadline that has passed.
+    /// Fails the session with a timeout if its deadline has passed.
     pub fn expire(&mut self, now: Instant) {
         if self.deadline.is_some_and(|deadline| deadline <= now) {
             self.over(Failure::TimedOut(self.phase()));
@@ -196,7 +200,7 @@ impl Client {
         }
     }
 
-    /// After [`Event::Hello`]: asks for TLS.
+    /// Sends STARTTLS. Call this after [`Event::Hello`].
     pub fn start_tls(&mut self, now: Instant) {
         if matches!(self.state, State::Choosing) && self.extensions.starttls && !self.in_tls {
             self.state = State::StartTls;
@@ -204,7 +208,8 @@ impl Client {
         }
     }
 
-    /// The handshake is done. All that was said before it is forgotten (RFC 3207 4.2).
+    /// Reports that the TLS handshake is complete. All state learned before it is discarded (RFC
+    /// 3207 4.2).
     pub fn tls_started(&mut self, now: Instant) {
         if matches!(self.state, State::Handshake) {
             self.in_tls = true;
@@ -214,7 +219,8 @@ impl Client {
         }
     }
 
-    /// After [`Event::Hello`]: goes on as the connection is, to AUTH if it is configured.
+    /// Continues without starting TLS, and authenticates if credentials are configured. Call this
+    /// after [`Event::Hello`].
     pub fn proceed(&mut self, now: Instant) {
         if !matches!(self.state, State::Choosing) {
             return;
@@ -232,7 +238,7 @@ impl Client {
         }
     }
 
-    /// After [`Event::Ready`]: sends a message.
+    /// Starts sending a message. Call this after [`Event::Ready`].
     pub fn send(&mut self, now: Instant, transaction: Transaction) {
         if !matches!(self.state, State::Ready) {
             return;
@@ -246,7 +252,7 @@ impl Client {
         self.send_commands(now, Box::new(course));
     }
 
-    /// After [`Event::Finishing`]: the message may end.
+    /// Sends the end of the message. Call this after [`Event::Finishing`].
     pub fn finish(&mut self, now: Instant) {
         let State::Finishing(course, mut writer) = std::mem::replace(&mut self.state, State::Gone)
         else {
@@ -263,13 +269,14 @@ impl Client {
         self.wait(now);
     }
 
-    /// Can the session still end in good order?
+    /// Whether the session can still be ended cleanly with QUIT.
     #[must_use]
     pub const fn may_quit(&self) -> bool {
         matches!(self.state, State::Ready | State::Choosing | State::Refused)
     }
 
-    /// After [`Event::Ready`], or a failure that leaves the connection in order: ends the session.
+    /// Ends the session with QUIT. Call this after [`Event::Ready`], or after a failure that leaves
+    /// the connection usable.
     pub fn quit(&mut self, now: Instant) {
         if self.may_quit() {
             self.state = State::Quit;
@@ -414,7 +421,7 @@ impl Client {
         self.wait(now);
     }
 
-    /// Sends the lines of one group of commands.
+    /// Queues a group of command lines for sending.
     fn say(&mut self, group: String) {
         if self.profile.keeps_dialogue {
             group.lines().for_each(|line| self.note(|| Line::Sent(line.to_owned())));
@@ -428,7 +435,7 @@ impl Client {
         self.wait(now);
     }
 
-    /// A line of AUTH: only its first words are shown.
+    /// Sends a line of an AUTH exchange, with the credentials masked in the transcript.
     fn secret(&mut self, now: Instant, line: &str) {
         self.note(|| {
             let shown: Vec<_> = line.split(' ').take(2).collect();
@@ -455,7 +462,7 @@ impl Client {
         self.events.push_back(Event::Failed(failure));
     }
 
-    /// The connection is in order, and the session is over all the same.
+    /// Fails the session, but leaves the connection usable for QUIT.
     fn refused(&mut self, failure: Failure) {
         self.fail(failure);
         self.state = State::Refused;

@@ -1,8 +1,9 @@
-//! Commands that a client may send (RFC 5321 4.1, RFC 3030, 3207, 3461, 4954, 6152, 6531, 8689).
+//! SMTP command parser (RFC 5321 4.1, RFC 3030, 3207, 3461, 4954, 6152, 6531, 8689).
 //!
-//! Owns their syntax, not their order. Refuses control characters, unknown and repeated
-//! parameters, and arguments where none belong. Three liberties are taken, because clients need
-//! them: blanks after `FROM:` and `TO:`, paths without brackets, and blanks at the end of a line.
+//! This module checks the syntax of commands, not their order. It rejects control characters,
+//! unknown and repeated parameters, and unexpected arguments. Three deviations are tolerated
+//! because real clients need them: spaces after `FROM:` and `TO:`, paths without angle brackets,
+//! and trailing spaces.
 
 use std::borrow::Cow;
 
@@ -12,21 +13,21 @@ use convoy_message::esmtp_params::{BodyType, Notify, Ret};
 use crate::reply::Reply;
 use crate::xtext;
 
-/// Octets of a command line with CRLF (RFC 5321 4.5.3.1.4).
+/// Maximum octets of a command line, including CRLF (RFC 5321 4.5.3.1.4).
 pub const MAX_LINE_BYTES: usize = 512;
-/// The same for `MAIL` and `RCPT`, whose parameters come on top.
+/// Maximum octets of a `MAIL` or `RCPT` line, which needs extra space for parameters.
 pub const MAX_ENVELOPE_LINE_BYTES: usize = 2048;
-/// The same for `AUTH` and the client's responses in it (RFC 4954 4.5).
+/// Maximum octets of an `AUTH` line or a client response in the exchange (RFC 4954 4.5).
 pub const MAX_AUTH_LINE_BYTES: usize = 12_288;
 
-/// Characters of `ENVID` before decoding (RFC 3461 4.4).
+/// Maximum length of `ENVID` before decoding (RFC 3461 4.4).
 const MAX_ENVID_BYTES: usize = 100;
-/// Characters of `ORCPT` before decoding (RFC 3461 4.2).
+/// Maximum length of `ORCPT` before decoding (RFC 3461 4.2).
 const MAX_ORCPT_BYTES: usize = 500;
-/// Octets of the name in `EHLO` that are worth keeping.
+/// Maximum octets of the name in `HELO` or `EHLO`.
 const MAX_HELO_BYTES: usize = 255;
 
-/// One command.
+/// A parsed SMTP command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// `HELO name`.
@@ -41,18 +42,18 @@ pub enum Command {
     Data,
     /// `BDAT size [LAST]`.
     Bdat {
-        /// Octets that follow.
+        /// The size of the chunk that follows.
         size_bytes: u64,
-        /// The message is complete with them.
+        /// Whether this is the last chunk of the message.
         last: bool,
     },
     /// `STARTTLS`.
     StartTls,
     /// `AUTH mechanism [initial-response]`.
     Auth {
-        /// Upper case.
+        /// The SASL mechanism, in upper case.
         mechanism: String,
-        /// As sent: base64, or `=` for an empty one.
+        /// The initial response as sent: base64, or `=` if it is empty.
         initial: Option<String>,
     },
     /// `RSET`.
@@ -76,17 +77,17 @@ pub struct MailFrom {
     pub path: ReversePath,
     /// `SIZE=` (RFC 1870).
     pub size_bytes: Option<u64>,
-    /// `BODY=`.
+    /// The body type from `BODY=`.
     pub body: BodyType,
-    /// `SMTPUTF8`.
+    /// Whether `SMTPUTF8` was given.
     pub smtputf8: bool,
-    /// `RET=`.
+    /// The DSN parameter `RET=`.
     pub ret: Option<Ret>,
-    /// `ENVID=`, decoded.
+    /// The DSN parameter `ENVID=`, decoded.
     pub envid: Option<String>,
-    /// `REQUIRETLS` (RFC 8689).
+    /// Whether `REQUIRETLS` was given (RFC 8689).
     pub require_tls: bool,
-    /// `VERP`: each recipient has a return path of its own.
+    /// Whether `VERP` was given, so that each recipient gets its own return path.
     pub verp: bool,
 }
 
@@ -95,28 +96,29 @@ pub struct MailFrom {
 pub struct RcptTo {
     /// The recipient.
     pub address: Address,
-    /// `NOTIFY=`.
+    /// The DSN parameter `NOTIFY=`.
     pub notify: Notify,
-    /// `ORCPT=`, decoded, address type included.
+    /// The DSN parameter `ORCPT=`, decoded, including the address type.
     pub orcpt: Option<String>,
 }
 
-/// Why a line is not a command.
+/// Why a line is not a valid command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// Control characters, or not UTF-8.
+    /// The line contains control characters or is not UTF-8.
     #[error("invalid characters")]
     InvalidCharacters,
-    /// Not a verb that is known here.
+    /// The verb is unknown.
     #[error("unknown command")]
     Unknown,
-    /// A verb of another protocol, or no verb at all: this is not a mail client.
+    /// The line has another protocol's verb or no verb at all, so the peer is not a mail client.
     #[error("not SMTP")]
     NotSmtp,
-    /// The arguments are wrong; says how the command is written.
+    /// The arguments are invalid. Holds a description of the correct syntax.
     #[error("{0}")]
     Usage(&'static str),
-    /// The size of a chunk cannot be read, so what follows cannot be told from commands.
+    /// The BDAT size cannot be parsed, so the data that follows cannot be distinguished from
+    /// commands.
     #[error("bad chunk size")]
     BadChunk,
     /// The sender's address is malformed.
@@ -125,16 +127,16 @@ pub enum CommandError {
     /// The recipient's address is malformed.
     #[error("bad recipient address: {0}")]
     Recipient(AddressError),
-    /// A parameter that is not known.
+    /// A parameter is unknown.
     #[error("unknown parameter")]
     UnknownParameter,
-    /// A parameter with a bad value, or given twice.
+    /// A parameter has an invalid value or is repeated.
     #[error("bad parameter {0}")]
     BadParameter(&'static str),
 }
 
 impl CommandError {
-    /// The answer.
+    /// The SMTP reply for this error.
     #[must_use]
     pub fn reply(&self) -> Reply {
         let text = self.to_string();
@@ -150,11 +152,11 @@ impl CommandError {
     }
 }
 
-/// Verbs by which a browser or a proxy shows itself.
+/// HTTP methods, which reveal that the peer is a browser or a proxy.
 const FOREIGN_VERBS: [&str; 9] =
     ["GET", "POST", "CONNECT", "HEAD", "PUT", "OPTIONS", "DELETE", "TRACE", "PATCH"];
 
-/// How long a line that starts like this may be, CRLF included.
+/// The maximum length, including CRLF, of a command line that begins with `start`.
 #[must_use]
 pub fn max_line_bytes(start: &[u8]) -> usize {
     let verb = start.get(..4).unwrap_or(start);
@@ -168,12 +170,12 @@ pub fn max_line_bytes(start: &[u8]) -> usize {
 }
 
 impl Command {
-    /// The same as [`Self::parse`], with recipients that are no addresses
+    /// Like [`Self::parse`], but also accepts malformed recipient addresses
     /// (`accept-invalid-recipients`).
     ///
     /// # Errors
     ///
-    /// As there.
+    /// See [`Self::parse`].
     pub fn parse_with_malformed(line: &[u8]) -> Result<Self, CommandError> {
         match Self::parse(line) {
             Err(CommandError::Recipient(error)) => {
@@ -185,11 +187,11 @@ impl Command {
         }
     }
 
-    /// Reads a line without its CRLF.
+    /// Parses a command line without its CRLF.
     ///
     /// # Errors
     ///
-    /// Says what is wrong; [`CommandError::reply`] is the answer.
+    /// Fails if the line is not a valid command. [`CommandError::reply`] gives the reply to send.
     pub fn parse(line: &[u8]) -> Result<Self, CommandError> {
         let (verb, arguments) = verb_and_arguments(line)?;
         match &*verb {
@@ -213,7 +215,7 @@ impl Command {
     }
 }
 
-/// The verb in upper case, and what follows it.
+/// Splits a line into its verb, in upper case, and its arguments.
 pub(crate) fn verb_and_arguments(line: &[u8]) -> Result<(Cow<'_, str>, &str), CommandError> {
     let line = std::str::from_utf8(line).map_err(|_| CommandError::InvalidCharacters)?;
     let is_plain = line.bytes().all(|byte| matches!(byte, b' '..=b'~'));
@@ -222,7 +224,7 @@ pub(crate) fn verb_and_arguments(line: &[u8]) -> Result<(Cow<'_, str>, &str), Co
     }
     let line = line.trim_end_matches(' ');
     let (verb, arguments) = line.split_once(' ').unwrap_or((line, ""));
-    // Most clients send it so.
+    // Most clients send upper-case verbs, which need no allocation.
     let is_upper = !verb.bytes().any(|byte| byte.is_ascii_lowercase());
     Ok((if is_upper { verb.into() } else { verb.to_ascii_uppercase().into() }, arguments))
 }
@@ -235,7 +237,8 @@ fn bare(command: Command, arguments: &str) -> Result<Command, CommandError> {
     }
 }
 
-/// One word of visible ASCII. Whether it names a host is not checked: much software gives none.
+/// Parses the `HELO` or `EHLO` name: one word of printable ASCII. It need not be a valid host name,
+/// because many clients do not send one.
 fn helo_name(arguments: &str, usage: &'static str) -> Result<String, CommandError> {
     let name = arguments.trim_start_matches(' ');
     let valid = !name.is_empty()
@@ -269,13 +272,13 @@ fn auth(arguments: &str) -> Result<Command, CommandError> {
     }
 }
 
-/// At most twenty digits (RFC 1870 3), no sign.
+/// Parses an unsigned number of at most twenty digits (RFC 1870 3).
 fn number(text: &str) -> Option<u64> {
     let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     if digits && text.len() <= 20 { text.parse().ok() } else { None }
 }
 
-/// The path after `FROM:` or `TO:`, and the parameters.
+/// Splits the arguments into the path after `FROM:` or `TO:` and the parameters.
 fn path_and_parameters<'a>(
     arguments: &'a str,
     keyword: &str,
@@ -294,7 +297,7 @@ fn path_and_parameters<'a>(
     Ok((path, parameters))
 }
 
-/// `NAME` or `NAME=value`, separated by blanks.
+/// Iterates over space-separated parameters of the form `NAME` or `NAME=value`.
 fn parameters(text: &str) -> impl Iterator<Item = (String, Option<&str>)> {
     text.split(' ').filter(|word| !word.is_empty()).map(|word| match word.split_once('=') {
         Some((name, value)) => (name.to_ascii_uppercase(), Some(value)),
@@ -302,7 +305,7 @@ fn parameters(text: &str) -> impl Iterator<Item = (String, Option<&str>)> {
     })
 }
 
-/// Sets a parameter that may be given once.
+/// Sets a parameter, and fails if it is repeated or its value is invalid.
 fn set_once<T>(
     slot: &mut Option<T>,
     value: Option<T>,
@@ -350,14 +353,14 @@ impl MailFrom {
     }
 }
 
-/// What stands in the brackets of a path, if it has any.
+/// Strips the angle brackets from a path, if it has any.
 #[must_use]
 pub fn without_brackets(path: &str) -> &str {
     path.strip_prefix('<').and_then(|path| path.strip_suffix('>')).unwrap_or(path)
 }
 
 impl RcptTo {
-    /// Memory in use.
+    /// The approximate memory usage in bytes.
     pub(crate) fn held_bytes(&self) -> usize {
         let address = self.address.local().len() + self.address.domain().len();
         size_of::<Self>() + address + self.orcpt.as_ref().map_or(0, String::len)
@@ -367,7 +370,7 @@ impl RcptTo {
         Self::parse_with(arguments, Address::parse_path)
     }
 
-    /// The same, with another way to read the path.
+    /// Parses the arguments of `RCPT`, using `read` to parse the path.
     fn parse_with(
         arguments: &str,
         read: impl FnOnce(&str) -> Result<Address, AddressError>,
@@ -387,7 +390,7 @@ impl RcptTo {
     }
 }
 
-/// `BINARYMIME` is not offered, hence not known.
+/// Parses the value of `BODY=`. `BINARYMIME` is not advertised and is therefore rejected.
 fn body_type(value: &str) -> Option<BodyType> {
     match value.to_ascii_uppercase().as_str() {
         "7BIT" => Some(BodyType::SevenBit),
@@ -411,7 +414,7 @@ fn envid_value(value: &str) -> Option<String> {
     xtext::decode(value).ok()
 }
 
-/// `type;address` (RFC 3461 4.2): both parts are there.
+/// Parses an `ORCPT` value, `type;address` (RFC 3461 4.2). Both parts must be non-empty.
 fn orcpt_value(value: &str) -> Option<String> {
     if value.len() > MAX_ORCPT_BYTES {
         return None;
@@ -422,7 +425,8 @@ fn orcpt_value(value: &str) -> Option<String> {
     (atom && !address.is_empty()).then_some(decoded)
 }
 
-/// The submitter (RFC 4954 5): read for its syntax; nothing here trusts it.
+/// Validates the `AUTH=` parameter, which names the submitter (RFC 4954 5). The value is not
+/// trusted or used.
 fn auth_value(value: &str) -> Option<()> {
     if value == "<>" {
         return Some(());

@@ -1,7 +1,7 @@
 //! SMTP server and client as state machines without I/O.
 //!
-//! A machine takes bytes and the time and gives actions; drivers in `ingress` and `delivery` own
-//! the sockets. Nothing here knows tokio, TLS libraries or files.
+//! A state machine takes bytes and the current time, and returns actions. Its driver, in ingress or
+//! delivery, owns the socket. This code does not depend on tokio, TLS libraries or files.
 
 pub mod client;
 pub mod command;

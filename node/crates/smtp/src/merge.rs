@@ -1,9 +1,9 @@
-//! Mail merge: one text becomes a personal message for each recipient (`XACK`, `XMRG`, `XDFN`,
-//! `XPRT`).
+//! Mail merge: expands one template into a personalised message for each recipient (`XACK`, `XMRG`,
+//! `XDFN`, `XPRT`).
 //!
-//! Owns the syntax of these commands, the variables of a recipient, and the making of a message out
-//! of parts. Refuses what would be sent otherwise than was asked for. No message is made before it
-//! is wanted: a merge in memory is as large as what the client has sent.
+//! This module covers the syntax of these commands, per-recipient variables, and assembling a
+//! message from parts. It rejects input that could not be sent as requested. Messages are built on
+//! demand, so a merge takes only as much memory as the client sent.
 
 mod batch;
 mod command;

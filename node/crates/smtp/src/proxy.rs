@@ -1,74 +1,77 @@
-//! The header of the PROXY protocol, versions 1 and 2 of HAProxy's specification, which comes
-//! before the greeting: read from load balancers before this server, written to proxies before
-//! others.
+//! The PROXY protocol header, versions 1 and 2 of HAProxy's specification. It precedes the
+//! greeting, and is read from load balancers on inbound connections and written to proxies on
+//! outbound ones.
 //!
-//! The reader owns the bytes of one header until it is whole. It refuses whatever a proxy must not
-//! send and takes none of the bytes behind the header.
+//! The parser buffers one header until it is complete. It rejects anything that a proxy must not
+//! send, and consumes no bytes after the header.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use convoy_config::settings::ProxyVersion;
 
-/// The longest header of version 1, CRLF included.
+/// Maximum length of a version 1 header, including CRLF.
 const MAX_LINE_BYTES: usize = 107;
 const LINE_START: &[u8] = b"PROXY ";
-/// What version 2 begins with.
+/// The signature that starts a version 2 header.
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
-/// Signature, version and command, family, length.
+/// The size of the fixed part of a version 2 header: signature, version and command, family, and
+/// length.
 const FIXED_BYTES: usize = 16;
-/// The longest block of addresses and extensions behind the fixed part that is passed over.
-/// Extensions hold names and certificates' subjects; more than this is nothing a proxy sends.
+/// Maximum size of the address and extension block after the fixed part. Extensions hold host names
+/// and certificate subjects, so no real proxy sends more.
 const MAX_BLOCK_BYTES: usize = 4096;
 
-/// For whom a connection was opened.
+/// A parsed PROXY header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Header {
-    /// For the proxy itself, or for a client that it cannot name: what the socket says holds.
+    /// The header has no addresses: the connection is the proxy's own, or the client is unknown.
+    /// The socket's addresses apply.
     Unnamed,
-    /// For this client.
+    /// The header gives the addresses of the client's connection.
     Named {
-        /// The client.
+        /// The client's address.
         source: SocketAddr,
-        /// What the client connected to.
+        /// The address that the client connected to.
         destination: SocketAddr,
     },
 }
 
-/// Why bytes are no header.
+/// Why the input is not a valid PROXY header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// Another protocol is spoken.
-    #[error("it does not begin with a PROXY header")]
+    /// The input belongs to another protocol.
+    #[error("the connection does not begin with a PROXY header")]
     NotAHeader,
-    /// It has no end within the bound.
-    #[error("its PROXY header is too long")]
+    /// The header exceeds the length limit.
+    #[error("the PROXY header is too long")]
     TooLong,
-    /// It begins as a header does and goes on as none.
-    #[error("its PROXY header is malformed: {0}")]
+    /// The input starts like a PROXY header but is invalid.
+    #[error("malformed PROXY header: {0}")]
     Malformed(&'static str),
 }
 
-/// What a piece of the stream gave.
+/// The result of feeding a piece of input to the parser.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fed {
-    /// The whole piece belongs to the header, which is longer.
+    /// The whole piece was consumed, and the header is not yet complete.
     More,
-    /// The header ended with the first `taken` bytes of the piece.
+    /// The header is complete, and ended with the first `taken` bytes of the piece.
     Whole { taken: usize, header: Header },
 }
 
-/// Collects a header that comes in pieces.
+/// An incremental parser for a PROXY header.
 #[derive(Default)]
 pub struct Reader {
     bytes: Vec<u8>,
 }
 
 impl Reader {
-    /// Takes the next piece of the stream, up to the end of the header.
+    /// Consumes the next piece of input, up to the end of the header.
     ///
     /// # Errors
     ///
-    /// When this cannot become a header any more; nothing more is to be fed then.
+    /// Fails if the input can no longer become a valid header. The parser must not be fed again
+    /// after that.
     pub fn feed(&mut self, piece: &[u8]) -> Result<Fed, Fault> {
         for (before, byte) in piece.iter().enumerate() {
             self.bytes.push(*byte);
@@ -80,7 +83,7 @@ impl Reader {
     }
 }
 
-/// The header by which a proxy is asked for a connection from `source` to `destination`.
+/// Encodes the header that asks a proxy for a connection from `source` to `destination`.
 pub fn header(source: SocketAddr, destination: SocketAddr, version: ProxyVersion) -> Vec<u8> {
     let (from, to) = (source.ip(), destination.ip());
     let ports = [source.port(), destination.port()];
@@ -105,7 +108,7 @@ pub fn header(source: SocketAddr, destination: SocketAddr, version: ProxyVersion
     }
 }
 
-/// The header, if it ends with the last of these bytes.
+/// Parses the bytes received so far. Returns `None` if the header is not yet complete.
 fn look(bytes: &[u8]) -> Result<Option<Header>, Fault> {
     let agrees = |start: &[u8]| bytes.iter().zip(start).all(|(one, other)| one == other);
     if agrees(LINE_START) {
@@ -117,7 +120,7 @@ fn look(bytes: &[u8]) -> Result<Option<Header>, Fault> {
     }
 }
 
-/// Version 1: one line of text.
+/// Parses a version 1 header, which is one line of text.
 fn line(bytes: &[u8]) -> Result<Option<Header>, Fault> {
     if bytes.last() != Some(&b'\n') {
         let full = bytes.len() >= MAX_LINE_BYTES;
@@ -125,27 +128,27 @@ fn line(bytes: &[u8]) -> Result<Option<Header>, Fault> {
     }
     let text = bytes.strip_suffix(b"\r\n").and_then(|line| line.strip_prefix(LINE_START));
     let text = text.and_then(|line| std::str::from_utf8(line).ok());
-    let text = text.ok_or(Fault::Malformed("it is not a line of text"))?;
+    let text = text.ok_or(Fault::Malformed("not a line of text ending in CRLF"))?;
     let (family, rest) = text.split_once(' ').unwrap_or((text, ""));
     match family {
         "TCP4" => named::<Ipv4Addr>(rest).map(Some),
         "TCP6" => named::<Ipv6Addr>(rest).map(Some),
-        // Whatever follows is to be ignored.
+        // The specification says to ignore the rest of the line.
         "UNKNOWN" => Ok(Some(Header::Unnamed)),
-        _ => Err(Fault::Malformed("it names neither TCP4 nor TCP6 nor UNKNOWN")),
+        _ => Err(Fault::Malformed("the protocol is not TCP4, TCP6 or UNKNOWN")),
     }
 }
 
-/// Both addresses, then both ports.
+/// Parses the two addresses and two ports of a version 1 header.
 fn named<A: std::str::FromStr + Into<IpAddr>>(text: &str) -> Result<Header, Fault> {
     let mut words = text.split(' ');
-    let mut next = || words.next().ok_or(Fault::Malformed("something is missing"));
+    let mut next = || words.next().ok_or(Fault::Malformed("missing address or port"));
     let (source, destination, source_port, destination_port) = (next()?, next()?, next()?, next()?);
     if next().is_ok() {
-        return Err(Fault::Malformed("something follows the ports"));
+        return Err(Fault::Malformed("extra data after the ports"));
     }
     let end = |address: &str, digits: &str| {
-        let address = address.parse::<A>().map_err(|_| Fault::Malformed("an address is wrong"))?;
+        let address = address.parse::<A>().map_err(|_| Fault::Malformed("invalid address"))?;
         Ok(SocketAddr::new(address.into(), port(digits)?))
     };
     Ok(Header::Named {
@@ -157,17 +160,17 @@ fn named<A: std::str::FromStr + Into<IpAddr>>(text: &str) -> Result<Header, Faul
 fn port(digits: &str) -> Result<u16, Fault> {
     let only_digits = digits.bytes().all(|byte| byte.is_ascii_digit());
     let port = digits.parse().ok().filter(|_| only_digits);
-    port.ok_or(Fault::Malformed("a port is wrong"))
+    port.ok_or(Fault::Malformed("invalid port"))
 }
 
-/// Version 2: a fixed part, then a block of the length that it names.
+/// Parses a version 2 header: a fixed part, followed by a block whose length it gives.
 fn block(bytes: &[u8]) -> Result<Option<Header>, Fault> {
     let Some((fixed, block)) = bytes.split_first_chunk::<FIXED_BYTES>() else { return Ok(None) };
     let [.., version_and_command, family, high, low] = *fixed;
     let local = match version_and_command {
         0x20 => true,
         0x21 => false,
-        _ => return Err(Fault::Malformed("its version or its command is unknown")),
+        _ => return Err(Fault::Malformed("unknown version or command")),
     };
     let length = usize::from(u16::from_be_bytes([high, low]));
     if length > MAX_BLOCK_BYTES {
@@ -177,24 +180,24 @@ fn block(bytes: &[u8]) -> Result<Option<Header>, Fault> {
         return Ok(None);
     }
     if local {
-        // The family is of no meaning then.
+        // The address family is ignored for the LOCAL command.
         return Ok(Some(Header::Unnamed));
     }
     match family {
-        // Unspecified, or a client on a Unix socket of the proxy.
+        // The family is unspecified, or the client used a Unix socket of the proxy.
         0x00 | 0x31 => Ok(Some(Header::Unnamed)),
         0x11 => addresses::<4>(block).map(Some),
         0x21 => addresses::<16>(block).map(Some),
-        _ => Err(Fault::Malformed("its address family is not TCP over IPv4 or IPv6")),
+        _ => Err(Fault::Malformed("the address family is not TCP over IPv4 or IPv6")),
     }
 }
 
-/// Both addresses of `N` bytes each, then both ports; extensions follow.
+/// Parses two addresses of `N` bytes each and two ports. The extensions that follow are ignored.
 fn addresses<const N: usize>(block: &[u8]) -> Result<Header, Fault>
 where
     IpAddr: From<[u8; N]>,
 {
-    let short = Fault::Malformed("its addresses are cut off");
+    let short = Fault::Malformed("truncated addresses");
     let (source, rest) = block.split_first_chunk::<N>().ok_or(short)?;
     let (destination, rest) = rest.split_first_chunk::<N>().ok_or(short)?;
     let ([a, b, c, d], _) = rest.split_first_chunk::<4>().ok_or(short)?;

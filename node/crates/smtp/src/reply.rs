@@ -1,16 +1,16 @@
-//! Server replies (RFC 5321 4.2, enhanced codes of RFC 2034).
+//! SMTP replies sent by the server (RFC 5321 4.2, with the enhanced status codes of RFC 2034).
 //!
-//! Owns the form on the wire: no reply line ever holds a control character or exceeds the length
-//! of RFC 5321 4.5.3.1.5, whatever text it was made from.
+//! The encoder guarantees that no reply line contains a control character or exceeds the length
+//! limit of RFC 5321 4.5.3.1.5, whatever text it is given.
 
 use std::borrow::Cow;
 use std::iter;
 
 use bytes::{BufMut, BytesMut};
 
-/// Octets of a reply line with code and CRLF (RFC 5321 4.5.3.1.5).
+/// Maximum octets of a reply line, including the code and CRLF (RFC 5321 4.5.3.1.5).
 const MAX_LINE_BYTES: usize = 512;
-/// Lines of a reply; what is beyond is left out.
+/// Maximum lines of a reply. Further lines are omitted.
 const MAX_LINES: usize = 100;
 
 /// An enhanced status code (RFC 3463).
@@ -27,7 +27,7 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// A reply with an enhanced code, whose class is that of `code`.
+    /// Creates a reply with an enhanced status code, whose class is taken from `code`.
     #[must_use]
     pub fn new(code: u16, subject: u16, detail: u16, text: impl Into<Cow<'static, str>>) -> Self {
         let class = u8::try_from(code / 100).unwrap_or(5);
@@ -35,7 +35,8 @@ impl Reply {
         Self { code, enhanced, text: text.into(), more: Vec::new() }
     }
 
-    /// A reply without enhanced code: banner, EHLO, and intermediate replies.
+    /// Creates a reply without an enhanced status code, for the greeting, EHLO and intermediate
+    /// replies.
     #[must_use]
     pub fn plain(code: u16, text: impl Into<Cow<'static, str>>) -> Self {
         Self { code, enhanced: None, text: text.into(), more: Vec::new() }
@@ -54,13 +55,13 @@ impl Reply {
         self.code
     }
 
-    /// `4xx`.
+    /// Whether the code is `4xx`.
     #[must_use]
     pub const fn is_transient(&self) -> bool {
         self.code / 100 == 4
     }
 
-    /// Appends the reply as it goes on the wire.
+    /// Appends the reply to `out` in wire format.
     pub fn write(&self, out: &mut BytesMut) {
         let last = self.more.len().min(MAX_LINES - 1);
         for (i, text) in iter::once(&self.text).chain(&self.more).take(MAX_LINES).enumerate() {
@@ -86,7 +87,8 @@ fn put_number(out: &mut BytesMut, number: u16) {
     out.put_u8(b'0' + (number % 10) as u8);
 }
 
-/// Appends `text` until `out` is `room` long, controls replaced.
+/// Appends `text` with control characters replaced, truncating it so that `out` is at most `room`
+/// bytes long.
 fn put_visible(out: &mut BytesMut, room: usize, text: &str) {
     let fits = out.len() + text.len() <= room;
     if fits && text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
@@ -120,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn text_cannot_leave_its_line() {
+    fn text_is_sanitised_and_truncated_to_one_line() {
         check(&Reply::new(550, 7, 1, "a\r\n250 b\0"), "550 5.7.1 a??250 b?\r\n");
         let mut out = BytesMut::new();
         Reply::new(550, 7, 1, "ü".repeat(600)).write(&mut out);

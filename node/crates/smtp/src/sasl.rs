@@ -1,5 +1,5 @@
-//! SASL mechanisms that servers and clients of mail use: PLAIN (RFC 4616), LOGIN, CRAM-MD5
-//! (RFC 2195), EXTERNAL (RFC 4422 appendix A).
+//! SASL mechanisms for the SMTP server and client: PLAIN (RFC 4616), LOGIN, CRAM-MD5 (RFC 2195) and
+//! EXTERNAL (RFC 4422 appendix A).
 
 use std::fmt;
 
@@ -10,29 +10,29 @@ use hmac::{Hmac, KeyInit, Mac};
 use md5::Md5;
 use zeroize::Zeroizing;
 
-/// What a client gave to prove who it is.
+/// The credentials that a client presented.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Credentials {
-    /// By PLAIN or LOGIN.
+    /// Credentials from PLAIN or LOGIN.
     Password {
         /// Name of the user.
         user: String,
-        /// As typed.
+        /// The plaintext password.
         password: Zeroizing<String>,
     },
-    /// By CRAM-MD5.
+    /// Credentials from CRAM-MD5.
     CramMd5 {
         /// Name of the user.
         user: String,
-        /// What the server sent, decoded.
+        /// The server's challenge, decoded.
         challenge: String,
-        /// 32 hexadecimal digits.
+        /// The client's digest, as 32 hexadecimal digits.
         digest: String,
     },
 }
 
 impl Credentials {
-    /// Name of the user that it claims to be.
+    /// The user name that the client claims.
     #[must_use]
     pub fn user(&self) -> &str {
         match self {
@@ -40,7 +40,7 @@ impl Credentials {
         }
     }
 
-    /// Do they prove knowledge of `password`?
+    /// Whether the credentials match `password`.
     #[must_use]
     pub fn prove(&self, password: &str) -> bool {
         match self {
@@ -55,14 +55,14 @@ impl Credentials {
     }
 }
 
-/// Never prints what is secret.
+/// Prints only the user name, never a secret.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Credentials").field(&self.user()).finish()
     }
 }
 
-/// Comparison whose time does not tell where the texts differ.
+/// Constant-time comparison: the running time does not reveal where the inputs differ.
 fn same_bytes(one: &[u8], other: &[u8]) -> bool {
     let mut differ = usize::from(one.len() != other.len());
     for (i, byte) in one.iter().enumerate() {
@@ -81,13 +81,13 @@ pub fn cram_md5_digest(password: &str, challenge: &str) -> String {
     HEXLOWER.encode(&mac.finalize().into_bytes())
 }
 
-/// Base64 as SASL over SMTP wants it.
+/// Encodes text in base64 for a SASL exchange.
 #[must_use]
 pub fn encode(text: &str) -> String {
     STANDARD.encode(text)
 }
 
-/// Reads a base64 response; `=` alone is an empty initial response (RFC 4954 4).
+/// Decodes a base64 response. A lone `=` is an empty initial response (RFC 4954 4).
 #[must_use]
 pub fn decode(text: &str) -> Option<Zeroizing<Vec<u8>>> {
     if text == "=" {
@@ -96,8 +96,8 @@ pub fn decode(text: &str) -> Option<Zeroizing<Vec<u8>>> {
     STANDARD.decode(text).ok().map(Zeroizing::new)
 }
 
-/// Reads the message of PLAIN: `authorization NUL user NUL password`. Acting for somebody else is
-/// not supported, so the first part is empty or the user itself.
+/// Parses a PLAIN message: `authorization NUL user NUL password`. Acting as another user is not
+/// supported, so the authorization identity must be empty or equal to the user.
 #[must_use]
 pub fn read_plain(message: &[u8]) -> Option<Credentials> {
     let mut parts = message.split(|b| *b == 0);
@@ -110,7 +110,7 @@ pub fn read_plain(message: &[u8]) -> Option<Credentials> {
     valid.then_some(Credentials::Password { user, password })
 }
 
-/// Reads the answer to a CRAM-MD5 challenge: `user SP digest`.
+/// Parses the response to a CRAM-MD5 challenge: `user SP digest`.
 #[must_use]
 pub fn read_cram_md5(message: &[u8], challenge: String) -> Option<Credentials> {
     let message = text(message)?;
@@ -123,7 +123,7 @@ pub fn read_cram_md5(message: &[u8], challenge: String) -> Option<Credentials> {
     })
 }
 
-/// UTF-8 without control characters.
+/// Converts bytes to a string, if they are UTF-8 without control characters.
 #[must_use]
 pub fn text(bytes: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(bytes).ok()?;
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_plain() {
+    fn parses_plain() {
         fn check(message: &[u8], expected: Option<&str>) {
             let got = read_plain(message);
             assert_eq!(got.as_ref().map(Credentials::user), expected, "{message:?}");
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_must_match_wholly() {
+    fn a_password_must_match_exactly() {
         let given = read_plain(b"\0tim\0secret").unwrap();
         assert!(given.prove("secret"));
         assert!(!given.prove("secre"));
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn cram_md5_follows_the_rfc() {
-        // RFC 2195 2.
+        // The example from RFC 2195 2.
         let challenge = "<1896.697170952@postoffice.reston.mci.net>";
         let answer = b"tim b913a602c7eda7a495b4e6e7334d3890";
         let given = read_cram_md5(answer, challenge.to_owned()).unwrap();
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_holds_no_secret() {
+    fn debug_output_contains_no_secret() {
         let printed = format!("{:?}", read_plain(b"\0tim\0secret").unwrap());
         assert!(printed.contains("tim") && !printed.contains("secret"));
     }

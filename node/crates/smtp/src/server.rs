@@ -1,16 +1,17 @@
-//! The SMTP server as a state machine (RFC 5321, and the extensions that `EHLO` offers).
+//! The SMTP server state machine (RFC 5321 and the extensions advertised in `EHLO`).
 //!
-//! Owns the order of a session: what may come when, what is answered, when it ends. Takes bytes
-//! and the time, gives [`Action`]s; owns no socket, no clock, no file. Memory is bounded by the
-//! message being received and a few fixed sizes.
+//! It enforces the order of commands, chooses the replies and decides when the session ends. It
+//! takes bytes and the current time and returns [`Action`]s; it has no socket, clock or file. Its
+//! memory is bounded by the message being received plus a few fixed limits.
 //!
-//! The driver's part:
+//! The driver must:
 //!
-//! 1. [`Server::greet`], unless the client has spoken first: then [`Server::receive`] refuses it.
-//! 2. Take all of [`Server::poll`]; answer `StartTls`, `Authenticate`, `Check` and `Submit` by the
-//!    method of the same subject.
-//! 3. Give what was read to [`Server::receive`], again and again until it takes nothing; then
-//!    send what is there and read more, up to [`Server::deadline`].
+//! 1. Call [`Server::greet`], unless the client has sent data first, in which case
+//!    [`Server::receive`] rejects it.
+//! 2. Drain [`Server::poll`], and report the result of each `StartTls`, `Authenticate`, `Check` and
+//!    `Submit` action through the corresponding method.
+//! 3. Pass input to [`Server::receive`] repeatedly until it consumes nothing, then send the pending
+//!    output and read more input, waiting no longer than [`Server::deadline`].
 
 mod action;
 mod auth;
@@ -45,52 +46,52 @@ use crate::command::{self, Command, CommandError};
 use crate::merge::MergeCommand;
 use crate::reply::Reply;
 
-/// Smallest buffer from which a driver can feed the machine: the longest line fits.
+/// The minimum input buffer size for a driver, which is the length of the longest allowed line.
 pub const MIN_BUFFER_BYTES: usize = command::MAX_AUTH_LINE_BYTES;
 
-/// What a session starts from.
+/// The configuration of a session.
 #[derive(Clone)]
 pub struct Setup {
-    /// Name of this host in banner and `EHLO`.
+    /// This host's name, used in the greeting and the `EHLO` reply.
     pub host_name: String,
-    /// Settings of the client before it authenticates.
+    /// The source settings that apply to the client until it authenticates.
     pub settings: Arc<SourceSettings>,
     /// Relay rules.
     pub policy: Arc<dyn Policy>,
-    /// No message may be longer, whatever the settings say.
+    /// A hard limit on the message size, which overrides the source settings.
     pub max_body_bytes: u64,
-    /// A certificate is loaded, so that `STARTTLS` can be offered.
+    /// Whether a certificate is loaded, so that `STARTTLS` can be offered.
     pub has_certificate: bool,
-    /// Unpredictable; goes into CRAM-MD5 challenges.
+    /// An unpredictable value for CRAM-MD5 challenges.
     pub challenge_seed: u64,
 }
 
-/// What a session says that it is.
+/// The kind of server that a session presents itself as.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Guise {
-    /// A server that takes care of mail.
+    /// A real mail server.
     Server,
-    /// The dummy service, which throws it away.
+    /// The SMTP sink (dummy service), which discards all mail.
     Dummy { has_pipelining: bool, has_verp: bool },
 }
 
-/// One session.
+/// The server side of one SMTP session.
 pub struct Server {
     setup: Setup,
     guise: Guise,
     session: Session,
     state: State,
     conditions: Conditions,
-    /// Replies not taken yet.
+    /// Replies that the driver has not yet collected.
     unsent: BytesMut,
     log: VecDeque<LogLine>,
-    /// What comes after the replies.
+    /// The action to return after the pending replies.
     next: Option<Action>,
     draining: bool,
 }
 
 impl Server {
-    /// A session that has not greeted yet.
+    /// Creates a session that has not yet sent its greeting.
     #[must_use]
     pub fn new(now: Instant, setup: Setup) -> Self {
         Self {
@@ -106,13 +107,13 @@ impl Server {
         }
     }
 
-    /// Makes it a session of the dummy service, whose greeting says so. To be called before
-    /// [`Self::greet`].
+    /// Turns this into a session of the SMTP sink, which identifies itself in the greeting. Must be
+    /// called before [`Self::greet`].
     pub const fn pose_as_dummy(&mut self, has_pipelining: bool, has_verp: bool) {
         self.guise = Guise::Dummy { has_pipelining, has_verp };
     }
 
-    /// Sends the banner, or the refusal of a source without `smtp-service`.
+    /// Sends the greeting, or a rejection if the source has `smtp-service` disabled.
     pub fn greet(&mut self, now: Instant) {
         let host = &self.setup.host_name;
         if !self.setup.settings.smtp_service {
@@ -129,14 +130,14 @@ impl Server {
         self.await_command(now, Dialogue::Ungreeted);
     }
 
-    /// Refuses the session instead of the banner.
+    /// Sends `reply` and closes the session, for example in place of the greeting.
     pub fn refuse(&mut self, reply: Reply) {
         self.close_with(reply);
     }
 
-    /// Takes input from the front: one command, or a piece of a message. Gives the number of
-    /// octets taken; zero means that more input is needed, or that actions have to be taken and
-    /// answered first.
+    /// Consumes one command or a piece of message data from the front of `input`, and returns the
+    /// number of octets consumed. Zero means that more input is needed, or that pending actions
+    /// must be handled first.
     pub fn receive(&mut self, now: Instant, input: &[u8]) -> usize {
         if input.is_empty() || self.unsent.len() >= limits::MAX_UNSENT_BYTES {
             return 0;
@@ -169,7 +170,7 @@ impl Server {
         }
     }
 
-    /// The next thing to do; `None` when there is nothing but to read.
+    /// Returns the next action for the driver, or `None` if it only needs to read more input.
     pub fn poll(&mut self) -> Option<Action> {
         if let Some(line) = self.log.pop_front() {
             return Some(Action::Log(line));
@@ -180,7 +181,8 @@ impl Server {
         self.next.take()
     }
 
-    /// When [`Self::timed_out`] is to be called; `None` while the driver is at work.
+    /// When to call [`Self::timed_out`]. Returns `None` while the session is waiting for the
+    /// driver.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         let settings = self.settings();
@@ -202,7 +204,7 @@ impl Server {
         }
     }
 
-    /// Has a text begun to come, and not ended?
+    /// Whether message data has started to arrive and is not yet complete.
     #[must_use]
     pub fn is_amid_text(&self) -> bool {
         match &self.state {
@@ -220,12 +222,12 @@ impl Server {
         }
     }
 
-    /// Ends the session because of its deadline.
+    /// Ends the session because its deadline has passed.
     pub fn timed_out(&mut self) {
         self.close_with(Reply::new(421, 4, 2, "timeout"));
     }
 
-    /// Ends the session as soon as no transaction is open: the node stops.
+    /// Ends the session as soon as no transaction is open, because the node is shutting down.
     pub fn drain(&mut self) {
         self.draining = true;
         let idle = matches!(
@@ -237,24 +239,25 @@ impl Server {
         }
     }
 
-    /// Tells what holds from the next command on.
+    /// Sets the load conditions that apply from the next command on.
     pub const fn set_conditions(&mut self, conditions: Conditions) {
         self.conditions = conditions;
     }
 
-    /// The handshake is done. Everything known before it is forgotten (RFC 3207 4.2).
+    /// Reports that the STARTTLS handshake is complete. All earlier session state is discarded (RFC
+    /// 3207 4.2).
     pub fn tls_started(&mut self, now: Instant, tls: Tls) {
         self.session = Session::new(now, Some(tls));
         self.await_command(now, Dialogue::Ungreeted);
     }
 
-    /// The session is encrypted from the start (`immediate-tls`). To be called before
+    /// Marks the session as using implicit TLS (`immediate-tls`). Must be called before
     /// [`Self::greet`].
     pub fn tls_from_start(&mut self, now: Instant, tls: Tls) {
         self.session = Session::new(now, Some(tls));
     }
 
-    /// Takes the result of [`Action::Submit`] or [`Action::SubmitMerge`].
+    /// Reports the result of [`Action::Submit`] or [`Action::SubmitMerge`].
     pub fn submitted(&mut self, now: Instant, result: SubmitResult) {
         let State::AwaitSubmit(greeting) = std::mem::replace(&mut self.state, State::Closed) else {
             return self.close_with(Reply::new(421, 3, 0, "internal error"));
@@ -267,26 +270,27 @@ impl Server {
         self.await_command(now, Dialogue::Idle(greeting));
     }
 
-    /// Says that a message was taken: what is allowed between messages starts anew.
+    /// Acknowledges an accepted message, and resets the abuse counters and the idle session timer.
     fn take(&mut self, now: Instant, text: String) {
         self.session.mail_since = now;
         self.session.tally.mail_received();
         self.send(&Reply::new(250, 6, 0, text));
     }
 
-    /// Bytes of message text and recipients in memory, a complete message included until it is taken
-    /// by [`Self::poll`].
+    /// The bytes of message data and recipients held in memory. A complete message is included
+    /// until [`Self::poll`] returns it.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.state.held_bytes() + self.next.as_ref().map_or(0, Action::held_bytes)
     }
 
-    /// Lets go of the message being received; it will be refused with `452` at its end.
+    /// Discards the message being received, to free memory. It will be deferred with `452` when it
+    /// ends.
     pub fn shed(&mut self) {
         self.state.shed();
     }
 
-    /// The settings that hold for the client as it is known now.
+    /// The source settings for the client's current authentication state.
     #[must_use]
     pub fn settings(&self) -> &Arc<SourceSettings> {
         match &self.session.login {
@@ -303,7 +307,8 @@ impl Server {
     }
 
     fn receive_line(&mut self, now: Instant, mut dialogue: Dialogue, input: &[u8]) -> usize {
-        // A TLS hello, a proxy header, anything that no verb starts with: no need for its end.
+        // Input that cannot start a verb, such as a TLS `ClientHello` or a binary PROXY header, is
+        // rejected without waiting for a line ending.
         if !input[0].is_ascii_alphabetic() && !matches!(input[0], b'\r' | b'\n') {
             self.close_with(CommandError::NotSmtp.reply());
             return input.len();
@@ -344,7 +349,8 @@ impl Server {
         }
     }
 
-    /// Who may send to anybody may, where the source says so, name recipients that are no addresses.
+    /// Parses a command. Malformed recipients are accepted only from clients that may relay and
+    /// have `accept-invalid-recipients`.
     fn read(&self, line: &[u8]) -> Result<Command, CommandError> {
         let settings = self.settings();
         if settings.accept_invalid_recipients && settings.always_allow_relaying {
@@ -353,11 +359,11 @@ impl Server {
         Command::parse(line)
     }
 
-    /// Answers a line that is no command.
+    /// Replies to a line that is not a valid command.
     fn reject(&mut self, now: Instant, mut dialogue: Dialogue, line: &[u8], error: &CommandError) {
         dialogue.misread(line);
         match error {
-            // What follows cannot be told from commands.
+            // The input that follows cannot be distinguished from commands, so close the session.
             CommandError::NotSmtp | CommandError::BadChunk => self.close_with(error.reply()),
             CommandError::Recipient(_) => {
                 self.refuse_recipient(error.reply());
@@ -395,7 +401,7 @@ impl Server {
         input.len()
     }
 
-    /// Goes on with the next command, unless a reply has ended the session.
+    /// Waits for the next command, unless a reply has closed the session.
     fn await_command(&mut self, now: Instant, dialogue: Dialogue) {
         if self.is_closing() {
             return;

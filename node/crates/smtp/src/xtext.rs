@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use data_encoding::HEXUPPER;
 
-/// The text is not xtext, or stands for something that cannot be printed on one line.
+/// The input is not valid xtext, or decodes to something that cannot be printed on one line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("bad xtext")]
 pub struct InvalidXtext;
@@ -13,9 +13,9 @@ pub struct InvalidXtext;
 ///
 /// # Errors
 ///
-/// Refuses bad escapes, raw characters outside `!`..`~` and `=`, and values that decode to a
-/// control character or to something that is not UTF-8: they would have to be written into headers
-/// and rows.
+/// Rejects malformed escapes, a raw `=`, and raw characters outside `!`..`~`. Also rejects values
+/// that decode to control characters or invalid UTF-8, because decoded values are written into
+/// headers and accounting rows.
 pub fn decode(text: &str) -> Result<String, InvalidXtext> {
     let mut bytes = text.bytes();
     let mut decoded = Vec::with_capacity(text.len());
@@ -35,7 +35,7 @@ pub fn decode(text: &str) -> Result<String, InvalidXtext> {
     if value.chars().any(char::is_control) { Err(InvalidXtext) } else { Ok(value) }
 }
 
-/// Encodes a value so that it can stand in a parameter.
+/// Encodes a value for use in an ESMTP parameter.
 #[must_use]
 pub fn encode(value: &str) -> String {
     let mut text = String::with_capacity(value.len());
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn decodes_what_the_rfc_shows() {
+    fn decodes_valid_xtext_and_rejects_invalid_xtext() {
         fn check(text: &str, expected: Option<&str>) {
             assert_eq!(decode(text).ok().as_deref(), expected, "{text:?}");
         }
@@ -75,7 +75,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_encoded_reads_back(value in "\\PC{0,50}") {
+        fn encoding_round_trips(value in "\\PC{0,50}") {
             prop_assert_eq!(decode(&encode(&value)), Ok(value));
         }
     }

@@ -1,4 +1,4 @@
-//! Time limits that mostly do not run out. They cost little until they do.
+//! Lazy timers: timeouts that rarely expire and cost almost nothing until they do.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -11,18 +11,19 @@ use tokio::time::{Sleep, sleep_until, timeout};
 
 use super::Instant;
 
-/// Rings at a deadline that is another one each time, and mostly a later one. Then it stays as it was
-/// set, and rings once in vain: that costs less than to set it for every command.
+/// A timer for a deadline that changes often and usually moves later. When the deadline moves
+/// later, the underlying timer is not reset: it fires once spuriously and is then re-armed. That is
+/// cheaper than resetting it for every command.
 #[derive(Default)]
 pub struct Alarm(Option<Pin<Box<Sleep>>>);
 
 impl Alarm {
-    /// Waits for `deadline`; without one for ever.
+    /// Waits until `deadline`, or forever if it is `None`.
     pub async fn until(&mut self, deadline: Option<Instant>) {
         poll_fn(|cx| self.poll_until(cx, deadline)).await;
     }
 
-    /// Ready once `deadline` has passed; without one never.
+    /// Returns `Ready` once `deadline` has passed, and never if it is `None`.
     pub fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Option<Instant>) -> Poll<()> {
         let Some(deadline) = deadline else { return Poll::Pending };
         let deadline = tokio::time::Instant::from_std(deadline);
@@ -40,7 +41,8 @@ impl Alarm {
     }
 }
 
-/// The same as [`timeout`], for work that is mostly done at once: then there is no timer.
+/// Like [`timeout`], but creates no timer if the future completes on its first poll. Intended for
+/// futures that usually do.
 pub async fn within<F: Future>(limit: Duration, work: F) -> Result<F::Output, Elapsed> {
     let mut work = pin!(work);
     match work.as_mut().now_or_never() {
@@ -57,19 +59,19 @@ mod tests {
     use crate::clock::monotonic;
 
     #[tokio::test]
-    async fn it_rings_at_the_deadline_that_was_named_last() {
+    async fn timer_fires_at_the_most_recent_deadline() {
         for before_ms in [1, 3_600_000] {
             let (mut alarm, start) = (Alarm::default(), monotonic());
             let at = |ms| start + Duration::from_millis(ms);
-            // Given up, as when something is read.
+            // Poll once and cancel, as happens when input arrives before the deadline.
             let _ = alarm.until(Some(at(before_ms))).now_or_never();
             alarm.until(Some(at(20))).await;
-            assert!(monotonic() >= at(20), "set to {before_ms} ms before");
+            assert!(monotonic() >= at(20), "previous deadline was {before_ms} ms");
         }
     }
 
     #[tokio::test]
-    async fn work_that_has_to_wait_is_waited_for_until_the_limit() {
+    async fn lazy_timeout_waits_for_a_pending_future_until_the_limit() {
         assert_eq!(within(Duration::ZERO, async { 1 }).await.ok(), Some(1));
         assert!(within(Duration::from_secs(60), tokio::task::yield_now()).await.is_ok());
         assert!(within(Duration::from_millis(1), pending::<()>()).await.is_err());

@@ -1,29 +1,30 @@
-//! How the limit on open files is split. Pure.
+//! Splits the open file limit into reserves and per-consumer shares. Performs no I/O.
 
-/// Larger limits, and "unlimited", are treated as this one.
+/// Larger limits, including "unlimited", are clamped to this value.
 const LARGEST_LIMIT: u32 = 1 << 30;
-/// The store gets a quarter of the limit, and at least this many descriptors.
+/// The store is given a quarter of the open file limit, but at least this many descriptors.
 const STORE_MIN: u32 = 48;
-/// What RocksDB opens outside its table cache: write-ahead logs, the manifest, directories, and the
-/// output of flushes and compactions.
+/// Descriptors that RocksDB opens outside its table cache: write-ahead logs, the manifest,
+/// directories, and the output files of flushes and compactions.
 const STORE_OVERHEAD: u32 = 24;
-/// Besides what is open at the start, the process keeps a sixteenth of the limit within these bounds,
-/// for listeners, connections between nodes, accounting files, webhooks and files that it reads.
+/// Bounds of the process reserve. In addition to the descriptors open at startup, the process
+/// reserves a sixteenth of the limit for listeners, connections between nodes, accounting files,
+/// webhooks and files that it reads.
 const PROCESS_MIN: u32 = 24;
 const PROCESS_MAX: u32 = 1024;
 
-/// Something that opens more descriptors when there are more clients or more mail.
+/// A category of descriptor use that grows with the number of clients or the mail volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consumer {
     /// A client of an SMTP listener or of the transmissions API.
     Inbound,
     /// A delivery session.
     Outbound,
-    /// A program that a message is piped to.
+    /// A child process for pipe delivery.
     Pipe,
-    /// An outbound connection made for another node.
+    /// An outbound connection opened on behalf of another node.
     Tunnel,
-    /// A DNS look-up.
+    /// A DNS lookup.
     Dns,
     /// A download of an MTA-STS policy.
     MtaSts,
@@ -35,7 +36,7 @@ pub enum Consumer {
     Web,
     /// A connection to the cluster listener that has not finished its TLS handshake.
     Handshake,
-    /// A node that wants to join, or that was removed.
+    /// A connection from a node that is joining the cluster or has been removed from it.
     Joining,
     /// `mtactl`, on the Unix socket or on the cluster listener.
     Admin,
@@ -77,8 +78,8 @@ impl Consumer {
         }
     }
 
-    /// Descriptors per lease. A look-up asks two servers and repeats its queries from new sockets. A
-    /// program has two pipes, its input and a process descriptor.
+    /// Descriptors per lease. A DNS lookup queries two servers and retries from new sockets. A
+    /// child process needs two pipes, its input and a process descriptor.
     pub(super) const fn cost(self) -> u32 {
         match self {
             Self::Dns | Self::Pipe => 4,
@@ -86,12 +87,13 @@ impl Consumer {
         }
     }
 
-    /// Leases that only this consumer can get: under the lowest limit, and under an ample one.
+    /// The number of leases reserved for this consumer: the minimum, under the lowest open file
+    /// limit, and the maximum, under an ample limit.
     const fn guarantee(self) -> (u32, u32) {
         match self {
             Self::Inbound | Self::Outbound => (2, 64),
             Self::Dns | Self::Tunnel | Self::Handshake => (1, 8),
-            // The node is a client of its own Unix socket while it collects accounting rows.
+            // The node connects to its own Unix socket while it is the accounting collector.
             Self::Admin => (3, 8),
             Self::Health => (2, 4),
             Self::Pipe | Self::MtaSts | Self::Dummy | Self::Web | Self::Joining => (1, 2),
@@ -99,7 +101,7 @@ impl Consumer {
     }
 }
 
-/// A limit on open files, split into the reserves and the pool.
+/// An open file limit, split into the reserves and the pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
     limit: u32,
@@ -107,7 +109,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// The budget of a process that has `open` descriptors open before it opens its store.
+    /// Creates the budget for a process that has `open` descriptors open before it opens its store.
     #[must_use]
     pub fn new(limit: u64, open: u32) -> Self {
         Self { limit: u32::try_from(limit).unwrap_or(u32::MAX).min(LARGEST_LIMIT), open }
@@ -119,7 +121,7 @@ impl Budget {
         self.limit
     }
 
-    /// The reserve of the store.
+    /// The number of descriptors reserved for the store.
     #[must_use]
     pub fn store(self) -> u32 {
         (self.limit / 4).max(STORE_MIN)
@@ -131,15 +133,16 @@ impl Budget {
         i32::try_from(self.store() - STORE_OVERHEAD).unwrap_or(i32::MAX)
     }
 
-    /// What the reserves leave for all consumers together.
+    /// The number of descriptors left for all consumers after the reserves.
     #[must_use]
     pub fn pool(self) -> u32 {
         let process = self.open.saturating_add((self.limit / 16).clamp(PROCESS_MIN, PROCESS_MAX));
         self.limit.saturating_sub(self.store()).saturating_sub(process)
     }
 
-    /// Descriptors that only this consumer can get. The guarantees shrink until they take half of the
-    /// pool, but never below their minimum: every consumer can always make progress.
+    /// Descriptors reserved for this consumer. The guarantees are scaled down until together they
+    /// take half of the pool, but never below their minimum, so that every consumer can always make
+    /// progress.
     pub(super) fn guaranteed(self, consumer: Consumer) -> u32 {
         let all: u32 = Consumer::ALL.iter().map(|one| one.guarantee().1 * one.cost()).sum();
         let (least, most) = consumer.guarantee();
@@ -150,25 +153,26 @@ impl Budget {
         Consumer::ALL.into_iter().map(|consumer| self.guaranteed(consumer)).sum()
     }
 
-    /// The part of the pool that is open to every consumer.
+    /// The number of pool descriptors that any consumer may use.
     pub(super) fn shared(self) -> u32 {
         self.pool().saturating_sub(self.all_guaranteed())
     }
 
-    /// The most leases that a consumer can hold, which it gets while the others are idle.
+    /// The maximum number of leases that a consumer can hold, reached when all other consumers are
+    /// idle.
     #[must_use]
     pub fn most(self, consumer: Consumer) -> u32 {
         self.guaranteed(consumer) / consumer.cost() + self.shared() / consumer.cost()
     }
 
-    /// False when the limit is too low even for the smallest guarantees, so that consumers could take
-    /// descriptors of the reserves.
+    /// Whether the reserves are safe. False if the limit is too low even for the minimum
+    /// guarantees, so that consumers could use up reserved descriptors.
     #[must_use]
     pub fn protects_reserves(self) -> bool {
         self.all_guaranteed() <= self.pool()
     }
 
-    /// Can these consumers hold so many leases each at the same time?
+    /// Whether all listed consumers can hold their given numbers of leases at the same time.
     #[must_use]
     pub fn covers(self, demands: &[(Consumer, u32)]) -> bool {
         let beyond = |(consumer, leases): &(Consumer, u32)| {
@@ -178,7 +182,7 @@ impl Budget {
         self.protects_reserves() && demands.iter().map(beyond).sum::<u64>() <= self.shared().into()
     }
 
-    /// The smallest power of two that, as the limit, covers these demands.
+    /// The smallest power of two that would cover these demands as the open file limit.
     #[must_use]
     pub fn sufficient_limit(self, demands: &[(Consumer, u32)]) -> Option<u32> {
         let mut limits = (0..=LARGEST_LIMIT.ilog2()).map(|bits| 1 << bits);
@@ -198,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn consumers_never_reach_the_reserves() {
+    fn leases_never_use_the_reserves() {
         for limit in (128..5000).chain([65_536, 262_144, u64::MAX]) {
             let budget = Budget::new(limit, 24);
             assert!(budget.protects_reserves(), "{limit}");
@@ -210,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_is_too_low_is_recognised_and_leaves_every_consumer_a_lease() {
+    fn too_low_a_limit_is_detected_and_still_gives_every_consumer_a_lease() {
         let budget = Budget::new(64, 24);
         assert!(!budget.protects_reserves() && !budget.covers(&[]));
         assert!(Consumer::ALL.into_iter().all(|consumer| budget.most(consumer) >= 1));

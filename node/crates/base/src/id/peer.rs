@@ -1,18 +1,18 @@
-//! Who is at the other end of a connection to the cluster listener.
+//! The identity of a peer on the cluster listener.
 
 use std::fmt;
 use std::str::FromStr;
 
 use super::NodeId;
 
-/// What an operator may do. Each role may do what the ones before it may.
+/// An operator's permission level. Each role includes the permissions of the preceding roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// Look at everything.
+    /// Has read-only access to everything.
     Monitor,
-    /// Also change queues, jobs and messages, reload and rotate.
+    /// May also modify queues, jobs and messages, and run reload and rotate commands.
     Operator,
-    /// Everything.
+    /// Has all permissions.
     Admin,
 }
 
@@ -26,9 +26,9 @@ impl fmt::Display for Role {
     }
 }
 
-/// The word is no role.
+/// The error returned when a string is not a role name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a role is monitor, operator or admin")]
+#[error("the role must be monitor, operator or admin")]
 pub struct UnknownRole;
 
 impl FromStr for Role {
@@ -44,16 +44,16 @@ impl FromStr for Role {
     }
 }
 
-/// Somebody with a certificate of the cluster.
+/// A peer authenticated by a certificate that the cluster issued.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Peer {
-    /// A node.
+    /// A cluster node.
     Node(NodeId),
-    /// A person or a program that administers the cluster.
+    /// A person or script that administers the cluster.
     Operator {
-        /// As the certificate names them.
+        /// The name in the operator's certificate.
         name: String,
-        /// What they may do.
+        /// The operator's permission level.
         role: Role,
     },
 }

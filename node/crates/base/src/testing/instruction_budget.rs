@@ -1,19 +1,20 @@
-//! How many instructions a hot pure part takes, counted by callgrind: the same whatever else the
-//! machine does, so that a test can tell when a part has become dearer.
+//! Instruction budgets for hot code without I/O, measured with callgrind. Instruction counts do not
+//! depend on machine load, so a test can detect a performance regression reliably.
 //!
-//! Counts are those of a test build. A new compiler moves them a little; a limit then follows what the
-//! test says.
+//! The counts are those of a test build. A new compiler version shifts them slightly; adjust the
+//! limit to the count that the test then prints.
 
 use std::process::Command;
 
-/// Tells the process below callgrind how often to run its part.
+/// Environment variable that gives the child process under callgrind its number of iterations.
 const ROUNDS: &str = "CONVOY_COST_ROUNDS";
-/// The difference between the two is what the rounds cost, and not the start of the process.
+/// The two iteration counts that are measured. Taking the difference cancels the cost of process
+/// startup.
 const FEW: u64 = 10;
 const MANY: u64 = 110;
 
-/// Checks that a round of `part` takes no more than `most` instructions. `test` is the name of the test
-/// that calls this, without that of the crate.
+/// Asserts that one call of `part` takes at most `most` instructions. `test` is the path of the
+/// calling test, without the crate name.
 pub fn check(test: &str, most: u64, mut part: impl FnMut()) {
     let test = test.split_once("::").map_or(test, |(_crate, path)| path);
     let rounds = std::env::var_os(ROUNDS).and_then(|rounds| rounds.to_str()?.parse::<u64>().ok());
@@ -21,15 +22,15 @@ pub fn check(test: &str, most: u64, mut part: impl FnMut()) {
         return (0..rounds).for_each(|_| part());
     }
     let each = (count(test, MANY) - count(test, FEW)) / (MANY - FEW);
-    println!("{test}: {each} instructions, at most {most}");
-    assert!(each <= most, "{test} takes {each} instructions, and took at most {most}");
+    println!("{test}: {each} instructions, limit {most}");
+    assert!(each <= most, "{test} takes {each} instructions, over its limit of {most}");
     assert!(each > most / 2, "{test} takes only {each} instructions: lower its limit of {most}");
 }
 
 fn count(test: &str, rounds: u64) -> u64 {
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
-        .arg(std::env::current_exe().expect("a test has a file"))
+        .arg(std::env::current_exe().expect("the path of the test binary is known"))
         .args(["--exact", test, "--test-threads", "1"])
         .env(ROUNDS, rounds.to_string())
         .output()
@@ -37,6 +38,6 @@ fn count(test: &str, rounds: u64) -> u64 {
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
     let collected = said.lines().find_map(|line| line.split_once("Collected :"));
-    let (_, number) = collected.unwrap_or_else(|| panic!("no count in {said}"));
-    number.trim().parse().expect("a number of instructions")
+    let (_, number) = collected.unwrap_or_else(|| panic!("no instruction count in the output of callgrind: {said}"));
+    number.trim().parse().expect("callgrind prints the instruction count as a number")
 }

@@ -1,8 +1,10 @@
-//! Gives freed memory back to the system while many long messages come in.
+//! Allocator purging: returns freed memory to the system while many large messages are being
+//! received.
 //!
-//! The allocator keeps it for ten seconds, since a page that it has is far cheaper than a new one. Long
-//! messages come and go so fast that this would be as much again as is in use. Giving all back at once takes
-//! half as much processor time again, so it is done only near `max-bytes-in-flight`.
+//! The allocator keeps freed pages for ten seconds, because reusing a page is much cheaper than
+//! mapping a new one. Large messages turn over so quickly that this would double memory usage.
+//! Returning all pages immediately costs 50% more CPU time, so it is done only when usage
+//! approaches `max-bytes-in-flight`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,33 +16,34 @@ use tokio::time::sleep;
 use super::memory::resident_bytes;
 use crate::context::Shared;
 
-/// Between looks; some 20 MiB can come meanwhile.
+/// Interval between checks. About 20 MiB can arrive in this time.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// Looks again and again while long texts take turns.
+/// Checks memory usage periodically while large messages are being throttled, and purges if it is
+/// high.
 pub(crate) async fn watch(shared: Arc<Shared>) {
     loop {
         shared.admission.crowded().await;
         let near = shared.config.load().server.max_bytes_in_flight / 16 * 11;
         let look = move || resident_bytes().is_none_or(|used| used <= near) || trim();
-        // The task fails only when the node stops.
+        // The blocking task fails only when the node is stopping.
         if matches!(spawn_blocking(look).await, Ok(false)) {
-            tracing::warn!("Freed memory cannot be given back early; the node may take more.");
+            tracing::warn!("cannot return freed memory to the system early, memory usage may rise");
             return;
         }
         sleep(LOOK_EVERY).await;
     }
 }
 
-/// An arena that is told to keep free pages for no time lets go of those that it has (jemalloc(3),
-/// `arena.<i>.dirty_decay_ms`); `arena.<i>.purge` cannot be called from safe code. False when no arena has
-/// done so. Blocks.
+/// Purges the free pages of all arenas by briefly setting `arena.<i>.dirty_decay_ms` to zero (see
+/// jemalloc(3)), since `arena.<i>.purge` cannot be called from safe code. Returns false if no arena
+/// was purged. Blocks.
 fn trim() -> bool {
     let mut has_worked = false;
     for arena in 0..arenas::narenas::read().unwrap_or_default() {
         let name = format!("arena.{arena}.dirty_decay_ms\0");
         let decay = name.name();
-        // An arena that no thread has used yet has no such setting.
+        // This fails for an arena that no thread has used yet.
         let told = decay.read().and_then(|ms: isize| decay.write(0_isize).and(decay.write(ms)));
         has_worked |= told.is_ok();
     }
@@ -54,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_freed_goes_back_and_the_allocator_stays_as_it_was() {
+    fn purging_returns_freed_memory_and_restores_the_decay_setting() {
         let decay = || -> isize { "arena.0.dirty_decay_ms\0".name().read().unwrap() };
         let kept_for = decay();
         drop(black_box(vec![vec![1_u8; 64 << 10]; 2048]));

@@ -1,5 +1,5 @@
-//! Places for work that strangers can ask for and that costs much. One client has a part of them at
-//! most: whoever holds on to his own keeps nobody else waiting.
+//! A fair semaphore for expensive work that untrusted clients can trigger, such as TLS handshakes.
+//! Each client may hold only a share of the permits, so that one client cannot starve the others.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -10,10 +10,10 @@ use tokio::sync::Semaphore;
 
 use super::network_of;
 
-/// Clients that are remembered before those without a place are forgotten.
+/// When this many clients are tracked, those that neither hold nor await a permit are evicted.
 const CLIENTS_MAX: usize = 1024;
 
-/// The places of one kind of work.
+/// The permits for one kind of work, with a total and a per-client limit.
 pub(crate) struct Turns {
     places: Semaphore,
     of_client: usize,
@@ -21,7 +21,7 @@ pub(crate) struct Turns {
 }
 
 impl Turns {
-    /// So many in all, and for each client.
+    /// Creates a semaphore with the given total and per-client numbers of permits.
     pub(crate) fn new(all: usize, of_client: usize) -> Self {
         Self { places: Semaphore::new(all), of_client, clients: Mutex::default() }
     }
@@ -40,16 +40,17 @@ impl Turns {
         places
     }
 
-    /// Does work for a client when it is its turn. The caller limits the time.
+    /// Runs `work` once the client has a permit. The caller is responsible for the timeout.
     pub(crate) async fn take<T>(&self, client: IpAddr, work: impl Future<Output = T>) -> T {
         let own = self.of(client);
-        // First his own: whoever waits for one of those keeps none of the others.
+        // Acquire the per-client permit first, so that a client at its own limit holds no shared
+        // permit while it waits.
         let _own = own.acquire().await;
         let _place = self.places.acquire().await;
         work.await
     }
 
-    /// Is there no place left?
+    /// Whether all permits are taken.
     pub(crate) fn are_taken(&self) -> bool {
         self.places.available_permits() == 0
     }
@@ -64,7 +65,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_never_ends_keeps_nobody_else_waiting() {
+    async fn a_stalled_client_does_not_block_other_clients() {
         let turns = Turns::new(4, 3);
         let [one, neighbour, other] =
             ["2001:db8::1", "2001:db8::2", "::ffff:192.0.2.1"].map(|ip| ip.parse().unwrap());
@@ -74,7 +75,7 @@ mod tests {
             assert!(waits.is_none());
         }
         assert!(!turns.are_taken());
-        assert!(turns.take(neighbour, ready(())).now_or_never().is_none(), "it is the same client");
+        assert!(turns.take(neighbour, ready(())).now_or_never().is_none(), "addresses in one /64 count as one client");
         assert!(turns.take(other, ready(())).now_or_never().is_some());
         drop(stalled);
         assert!(turns.take(one, ready(())).now_or_never().is_some());

@@ -1,5 +1,5 @@
-//! How much of the machine's memory this process has: beyond `max-memory-usage-percent` it takes no new
-//! messages, and goes on with those that it has.
+//! Memory monitor. Above `max-memory-usage-percent` of the machine's memory, the node refuses new
+//! messages and continues to process those that it already has.
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,25 +12,25 @@ use tracing::{info, warn};
 
 use crate::context::Shared;
 
-/// Between looks.
+/// Interval between measurements.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Is there too little for new messages?
+/// The latest memory measurement, and whether memory is too low to accept new messages.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     is_short: AtomicBool,
-    /// The last look told nothing.
+    /// Whether the last measurement failed.
     is_unknown: AtomicBool,
     used_bytes: AtomicU64,
     total_bytes: AtomicU64,
 }
 
-/// What the process has, and what there is for it.
+/// The memory that the process uses and the memory available to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
-    /// Bytes in memory.
+    /// The resident set size in bytes.
     pub used_bytes: u64,
-    /// Bytes that the machine has, or that the process may have.
+    /// The machine's total memory, or the process's cgroup limit if that is lower.
     pub total_bytes: u64,
 }
 
@@ -45,20 +45,21 @@ impl Memory {
         self.is_short.load(Ordering::Relaxed)
     }
 
-    /// As it was seen last; zero before that.
+    /// The last successful measurement, or zeros before the first.
     pub(crate) fn usage(&self) -> Usage {
         let read = |bytes: &AtomicU64| bytes.load(Ordering::Relaxed);
         Usage { used_bytes: read(&self.used_bytes), total_bytes: read(&self.total_bytes) }
     }
 
-    /// Takes a look into account; `most` is what the configuration allows, in percent. Where the system
-    /// does not tell, there is enough: else mail would be refused for ever for what was once seen.
+    /// Records a measurement. `max_percent` is the configured limit. If usage cannot be measured,
+    /// memory is assumed to be sufficient; otherwise one stale measurement could block mail
+    /// forever.
     fn note(&self, usage: Option<Usage>, most: u32) {
         let was_unknown = self.is_unknown.swap(usage.is_none(), Ordering::Relaxed);
         let Some(usage) = usage else {
             self.is_short.store(false, Ordering::Relaxed);
             if !was_unknown {
-                warn!("new messages are taken whatever memory mtad has: the system does not tell");
+                warn!("cannot measure memory usage, accepting new messages without a memory limit");
             }
             return;
         };
@@ -70,14 +71,14 @@ impl Memory {
             return;
         }
         if is_short {
-            warn!("no new messages are taken: mtad has {percent}% of the machine's memory");
+            warn!("mtad uses {percent}% of the machine's memory, refusing new messages");
         } else {
-            info!("new messages are taken again: mtad has {percent}% of the machine's memory");
+            info!("mtad uses {percent}% of the machine's memory, accepting new messages again");
         }
     }
 }
 
-/// Looks again and again.
+/// Measures memory usage periodically.
 pub(crate) async fn watch(shared: Arc<Shared>) {
     let mut every = tokio::time::interval(LOOK_EVERY);
     loop {
@@ -88,7 +89,7 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
     }
 }
 
-/// What the process has in memory. Blocks.
+/// The resident set size of the process. Performs blocking I/O.
 pub(crate) fn resident_bytes() -> Option<u64> {
     bytes_of(&fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
 }
@@ -96,21 +97,21 @@ pub(crate) fn resident_bytes() -> Option<u64> {
 fn measure() -> Option<Usage> {
     let used_bytes = resident_bytes()?;
     let machine = bytes_of(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:")?;
-    // A container or a service may be given less.
+    // A container or systemd service may have a lower cgroup limit.
     let group = fs::read_to_string("/proc/self/cgroup").ok().and_then(|text| limit_file(&text));
     let own = group.and_then(|file| fs::read_to_string(file).ok()?.trim().parse().ok());
     let total_bytes = own.map_or(machine, |own: u64| own.min(machine));
     Some(Usage { used_bytes, total_bytes })
 }
 
-/// The value of a line such as `VmRSS:    1234 kB`.
+/// Parses a line such as `VmRSS:    1234 kB` and returns the value in bytes.
 fn bytes_of(text: &str, name: &str) -> Option<u64> {
     let value = text.lines().find_map(|line| line.strip_prefix(name))?;
     let kilobytes: u64 = value.split_ascii_whitespace().next()?.parse().ok()?;
     kilobytes.checked_mul(1024)
 }
 
-/// The file with the limit of a control group (version 2), which holds `max` where there is none.
+/// The path of the cgroup v2 memory limit file. The file contains `max` if there is no limit.
 fn limit_file(groups: &str) -> Option<PathBuf> {
     let group = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
     Some(PathBuf::from("/sys/fs/cgroup").join(group).join("memory.max"))
@@ -121,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_system_tells_is_read() {
+    fn proc_files_are_parsed() {
         let status = "Name:\tmtad\nVmPeak:\t  900 kB\nVmRSS:\t  512 kB\n";
         assert_eq!(bytes_of(status, "VmRSS:"), Some(512 * 1024));
         assert_eq!(bytes_of(status, "VmSwap:"), None);
@@ -139,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_the_allowed_share_is_too_much() {
+    fn usage_above_the_configured_percentage_is_a_shortage() {
         let memory = Memory::default();
         for (used_bytes, most, expected) in
             [(900, 90, false), (910, 90, true), (910, 91, false), (1000, 100, false)]
@@ -151,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_any_more_refuses_nothing() {
+    fn a_failed_measurement_clears_the_shortage() {
         let memory = Memory::default();
         memory.note(Some(Usage { used_bytes: 950, total_bytes: 1000 }), 90);
         assert!(memory.is_short());

@@ -1,4 +1,5 @@
-//! The text of a message that comes in pieces: sender, subject, plain text, HTML, files.
+//! MIME message builder: assembles a message from sender, subject, plain text, HTML and
+//! attachments.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,7 +14,8 @@ use mail_builder::mime::MimePart;
 use super::request::{Content, File, Mailbox};
 use super::response::Fault;
 
-/// Fields that come of other pieces, or would show who must not be seen.
+/// Header fields that a request may not set directly, because they are generated from other request
+/// fields or would reveal blind copy recipients.
 const OWN_FIELDS: [&str; 9] = [
     "from",
     "to",
@@ -25,15 +27,17 @@ const OWN_FIELDS: [&str; 9] = [
     "content-type",
     "content-transfer-encoding",
 ];
-/// Fields in which a text beyond ASCII could not be told from the addresses around it.
+/// Header fields that must be ASCII, because a non-ASCII display name could not be encoded
+/// separately from the addresses around it.
 const ADDRESS_FIELDS: [&str; 2] = ["cc", "sender"];
-/// Octets of a line without its end (RFC 5322 2.1.1).
+/// Maximum octets of a line, excluding CRLF (RFC 5322 2.1.1).
 const MAX_LINE_BYTES: usize = 998;
-/// Octets of a line in base64 (RFC 2045 6.8).
+/// Octets per line of base64 (RFC 2045 6.8).
 const ENCODED_LINE_BYTES: usize = 76;
 
-/// Makes the text but for the field `To`, which is not the same for everybody. `seed` goes into the
-/// boundaries: the same request gives the same text, by which a repetition is known.
+/// Builds the message except for the `To` field, which differs per recipient. The MIME boundaries
+/// are derived from `seed`, so the same request yields the same message and a duplicate submission
+/// can be detected.
 pub(super) fn text(content: &Content, seed: &str) -> Result<Vec<u8>, Fault> {
     let from = content.from.as_ref().ok_or_else(|| Fault::missing("content.from"))?;
     let subject = content.subject.as_deref().ok_or_else(|| Fault::missing("content.subject"))?;
@@ -47,7 +51,7 @@ pub(super) fn text(content: &Content, seed: &str) -> Result<Vec<u8>, Fault> {
         let what = format!("content.headers.{name}");
         let has_name = |names: &[&str]| names.iter().any(|own| own.eq_ignore_ascii_case(name));
         if !is_field_name(name) || has_name(&OWN_FIELDS) {
-            return Err(Fault::invalid(format!("{what} cannot be given here")));
+            return Err(Fault::invalid(format!("{what} cannot be set")));
         }
         if has_name(&ADDRESS_FIELDS) && !line.is_ascii() {
             return Err(Fault::invalid(format!("{what} must be ASCII (RFC 2047 encodes names)")));
@@ -56,14 +60,15 @@ pub(super) fn text(content: &Content, seed: &str) -> Result<Vec<u8>, Fault> {
     }
     text.extend_from_slice(b"MIME-Version: 1.0\r\n");
     body(content, seed)?.write_part(&mut text);
-    // Lines of bodies are encoded before they get so long; a word in a field cannot be folded.
+    // Body lines are encoded before they reach the limit, but a long word in a header field cannot
+    // be folded.
     if text.split(|byte| *byte == b'\n').any(|line| line.len() > MAX_LINE_BYTES + "\r".len()) {
-        return Err(Fault::invalid(format!("a field has a word of over {MAX_LINE_BYTES} bytes")));
+        return Err(Fault::invalid(format!("a header field contains a word of over {MAX_LINE_BYTES} bytes")));
     }
     Ok(text)
 }
 
-/// The field `To` of a recipient, without its name and its last line end.
+/// The value of a recipient's `To` field, without the field name and the final CRLF.
 pub(super) fn to_field(receiver: &Mailbox) -> Result<String, Fault> {
     let what = "recipients[].address";
     let shown = receiver.header_to.as_deref().map(Mailbox::of);
@@ -80,7 +85,8 @@ fn put(text: &mut Vec<u8>, name: &str, value: &impl Header) {
     value.write_header(text, name.len() + ": ".len());
 }
 
-/// ASCII stands as it is: what is structured would be lost in encoded words.
+/// Leaves ASCII values unencoded, since encoded words would destroy the structure of a structured
+/// field.
 fn value(line: &str) -> HeaderType<'_> {
     if line.is_ascii() { Raw::new(line).into() } else { Text::new(line).into() }
 }
@@ -92,10 +98,10 @@ fn address<'a>(what: &str, mailbox: &'a Mailbox) -> Result<Address<'a>, Fault> {
     Ok(Address::new_address(name, email.standard().into_owned()))
 }
 
-/// Nothing may leave its field.
+/// Rejects control characters, to prevent header injection.
 fn one_line<'a>(what: &str, text: &'a str) -> Result<&'a str, Fault> {
     if text.chars().any(|c| c.is_control() && c != '\t') {
-        return Err(Fault::invalid(format!("{what} has a line end or another control character")));
+        return Err(Fault::invalid(format!("{what} contains a line break or another control character")));
     }
     Ok(text)
 }
@@ -131,20 +137,22 @@ fn body<'a>(content: &'a Content, seed: &str) -> Result<MimePart<'a>, Fault> {
     Ok(multipart("multipart/mixed", seed, parts))
 }
 
-/// A file arrives as it was, text included: its line ends are its own.
+/// Builds the MIME part for a file. It stays in base64 even if it is text, so that its line endings
+/// are preserved.
 fn file<'a>(what: &str, file: &'a File) -> Result<MimePart<'a>, Fault> {
     if let Err(error) = STANDARD.decode(&file.data) {
         return Err(Fault::invalid(format!("{what}.data: {error}")));
     }
     let kind = one_line(&format!("{what}.type"), &file.kind)?;
     if !kind.is_ascii() || !kind.contains('/') {
-        return Err(Fault::invalid(format!("{what}.type is no media type")));
+        return Err(Fault::invalid(format!("{what}.type is not a media type")));
     }
     let lines: Vec<&[u8]> = file.data.as_bytes().chunks(ENCODED_LINE_BYTES).collect();
     Ok(MimePart::new(kind, lines.join(b"\r\n".as_slice())).transfer_encoding("base64"))
 }
 
-/// The boundary is that of the kind: within each other, parts of two kinds have different ones.
+/// Builds a multipart. The boundary includes the subtype, so that nested multiparts have different
+/// boundaries.
 fn multipart<'a>(kind: &'static str, seed: &str, parts: Vec<MimePart<'a>>) -> MimePart<'a> {
     let (_, word) = kind.split_once('/').unwrap_or_default();
     let kind = ContentType::new(kind).attribute("boundary", format!("{seed}_{word}"));

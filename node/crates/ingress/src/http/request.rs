@@ -1,5 +1,5 @@
-//! What may stand in a request, as JSON. A field that is not known here would have to act and does
-//! not: it refuses the request, by name.
+//! The JSON schema of a request. An unknown field asks for behaviour that is not implemented, so
+//! the request is rejected with an error that names the field.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,11 +9,11 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-/// Recipients of one request, as many as a message over SMTP may have; and items of any other list.
-/// A short one takes many times the memory of its text.
+/// Maximum number of recipients per request (the same as for SMTP), and of items in any other list.
+/// A short item takes many times its JSON size in memory.
 pub(super) const MAX_ITEMS: usize = 10_000;
 
-/// A transmission: a message and who gets it.
+/// A transmission request: a message and its recipients.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with `recipients` and `content`")]
 pub(super) struct Request {
@@ -21,9 +21,9 @@ pub(super) struct Request {
     pub(super) options: Options,
     #[serde(deserialize_with = "list")]
     pub(super) recipients: Vec<Receiver>,
-    /// The envelope sender of recipients without their own.
+    /// The envelope sender for recipients that do not specify their own.
     pub(super) return_path: Option<String>,
-    /// The job.
+    /// The job id.
     pub(super) campaign_id: Option<String>,
     pub(super) content: Content,
 }
@@ -31,27 +31,27 @@ pub(super) struct Request {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "an object with options")]
 pub(super) struct Options {
-    /// The message goes only to servers that take UTF-8 in addresses and headers.
+    /// Deliver the message only to servers that support UTF-8 in addresses and headers.
     pub(super) smtputf8: bool,
-    /// A virtual MTA or a pool.
+    /// The name of a virtual MTA or pool.
     pub(super) ip_pool: Option<String>,
-    /// Known, because many programs say `false`.
+    /// Tracking is not supported, but the fields are accepted because many clients send `false`.
     pub(super) open_tracking: bool,
     pub(super) click_tracking: bool,
 }
 
-/// Somebody who gets the message.
+/// A recipient of the message.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with `address`")]
 pub(super) struct Receiver {
     pub(super) address: Mailbox,
-    /// The envelope sender for this one.
+    /// The envelope sender for this recipient.
     pub(super) return_path: Option<String>,
 }
 
-/// The whole text, or pieces of which it is made.
+/// The message content: either a complete message or the fields from which to build one.
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default, expecting = "an object with the message or its pieces")]
+#[serde(deny_unknown_fields, default, expecting = "an object with a complete message or the fields to build one")]
 pub(super) struct Content {
     pub(super) email_rfc822: Option<String>,
     pub(super) from: Option<Mailbox>,
@@ -67,30 +67,30 @@ pub(super) struct Content {
     pub(super) inline_images: Vec<File>,
 }
 
-/// A file within a message.
+/// An attachment or inline image.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with `name`, `type` and `data`")]
 pub(super) struct File {
-    /// Of an image, the name by which HTML finds it: `cid:NAME`.
+    /// The file name. HTML refers to an inline image as `cid:NAME`.
     pub(super) name: String,
-    /// Its media type.
+    /// The media type.
     #[serde(rename = "type")]
     pub(super) kind: String,
-    /// In base64.
+    /// The content in base64.
     pub(super) data: String,
 }
 
-/// An address with a name: `"a@b.example"`, `"Ann <a@b.example>"`, or an object.
+/// An address with an optional display name: `"a@b.example"`, `"Ann <a@b.example>"`, or an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Mailbox {
     pub(super) email: String,
     pub(super) name: Option<String>,
-    /// Who stands in `To` in place of this one.
+    /// The address to show in the `To` field instead of this one.
     pub(super) header_to: Option<String>,
 }
 
 impl Mailbox {
-    /// Reads `a@b.example` or `Ann <a@b.example>`.
+    /// Parses `a@b.example` or `Ann <a@b.example>`.
     pub(super) fn of(text: &str) -> Self {
         let parts = text.trim().strip_suffix('>').and_then(|text| text.rsplit_once('<'));
         let Some((name, email)) = parts else {
@@ -108,7 +108,7 @@ impl<'de> Deserialize<'de> for Mailbox {
     }
 }
 
-/// The object of an address.
+/// The object form of an address.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Named {
@@ -144,7 +144,7 @@ where
     deserializer.deserialize_seq(Items(PhantomData))
 }
 
-/// Stops reading where a list gets too long.
+/// A visitor for a list that stops parsing when the list gets too long.
 struct Items<T>(PhantomData<T>);
 
 impl<'de, T: Deserialize<'de>> Visitor<'de> for Items<T> {
@@ -172,7 +172,7 @@ fn fields<'de, D: Deserializer<'de>>(
     deserializer.deserialize_map(Fields)
 }
 
-/// The same for an object whose names are free.
+/// A visitor for an object with arbitrary keys that stops parsing when there are too many.
 struct Fields;
 
 impl<'de> Visitor<'de> for Fields {

@@ -1,4 +1,4 @@
-//! What clients are told, in the form of SparkPost's API.
+//! Responses of the transmissions API, in the format of SparkPost's API.
 
 use bytes::{Bytes, BytesMut};
 use convoy_base::id::MessageId;
@@ -8,30 +8,31 @@ use hyper::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
 use serde_json::{Value, json};
 
-/// Faults that an answer lists, and characters of each: all fit into what a connection takes at once, so
-/// that nobody waits for a client that does not read.
+/// Maximum number of errors in a response, and maximum characters of each. With these limits a
+/// response fits in the socket's send buffer, so the server never waits for a client that does not
+/// read.
 const MAX_FAULTS: usize = 20;
 const MAX_CHARS: usize = 300;
 
-/// Why something is not taken.
+/// Why a request or a recipient is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fault {
-    /// The same for all of a kind.
+    /// A fixed text for this kind of error.
     pub(super) message: &'static str,
-    /// What exactly.
+    /// The details of this particular error.
     pub(super) description: String,
-    /// SparkPost's number of the kind, or the code that a client of SMTP would get.
+    /// SparkPost's code for this kind of error, or the reply code that an SMTP client would get.
     pub(super) code: u16,
 }
 
 impl Fault {
-    /// Something has a form or a value that cannot be used.
+    /// An error for a field with an invalid format or value.
     pub(super) fn invalid(description: impl Into<String>) -> Self {
         let message = "invalid data format/type";
         Self { message, description: description.into(), code: 1300 }
     }
 
-    /// Something has to be there and is not.
+    /// An error for a required field that is missing.
     pub(super) fn missing(what: &str) -> Self {
         let description = format!("{what} is required");
         Self { message: "required field is missing", description, code: 1400 }
@@ -48,16 +49,16 @@ impl Fault {
     }
 }
 
-/// An answer on its way.
+/// A response to be sent to the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Answer {
     pub(super) status: StatusCode,
-    /// JSON.
+    /// The JSON body.
     pub(super) text: String,
 }
 
 impl Answer {
-    /// The message is stored.
+    /// The response for a stored message.
     pub(super) fn stored(id: MessageId, accepted: usize, rejected: &[Fault]) -> Self {
         let mut results = json!({
             "total_accepted_recipients": accepted,
@@ -70,12 +71,13 @@ impl Answer {
         Self { status: StatusCode::OK, text: json!({ "results": results }).to_string() }
     }
 
-    /// It is not, or nothing was asked that could be done.
+    /// The response for a rejected or invalid request.
     pub(super) fn refused(status: StatusCode, faults: &[Fault]) -> Self {
         Self { status, text: json!({ "errors": Fault::list(faults) }).to_string() }
     }
 
-    /// The same for a reason that has the form of an SMTP reply. What is transient may be sent again.
+    /// Converts an SMTP rejection into a response. A transient reply becomes status 503, which the
+    /// client may retry.
     pub(super) fn refused_by(reply: &Reply) -> Self {
         let mut line = BytesMut::new();
         reply.write(&mut line);
@@ -96,7 +98,7 @@ impl Answer {
             headers.insert(ALLOW, HeaderValue::from_static("POST"));
         }
         if self.status == StatusCode::FORBIDDEN {
-            // A stranger does not keep its place.
+            // Close the connection so that an unauthorised client does not keep a connection slot.
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response

@@ -1,11 +1,11 @@
-//! Requests as programs write them, and the messages that come of them.
+//! Tests that parse typical API requests and check the resulting messages.
 
 use convoy_smtp::merge;
 use convoy_smtp::server::{HEADROOM_BYTES, Incoming as Letter};
 
 use super::*;
 
-/// Reads a request under these lines of `<source {transmissions-api}>`.
+/// Parses a request with `lines` as the content of `<source {transmissions-api}>`.
 fn read(lines: &str, json: &str) -> Result<Transmission, Vec<Fault>> {
     let text = format!("host-name mx.example\n<source {{transmissions-api}}>\n{lines}</source>\n");
     let config = Config::from_text(&text).unwrap();
@@ -19,7 +19,7 @@ fn read(lines: &str, json: &str) -> Result<Transmission, Vec<Fault>> {
     terms.read(json.as_bytes())
 }
 
-/// Sender, recipients and text of each message.
+/// The sender, recipients and content of each message.
 fn messages(posting: &Posting) -> Vec<(String, Vec<String>, String)> {
     let shown = |letter: &Letter| {
         let recipients = letter.recipients.iter().map(|rcpt| rcpt.address.to_string()).collect();
@@ -41,7 +41,7 @@ fn sent(lines: &str, json: &str) -> Vec<(String, Vec<String>, String)> {
 }
 
 #[test]
-fn a_whole_text_is_one_message_for_all() {
+fn a_raw_message_is_one_message_for_all_recipients() {
     let json = r#"{"recipients": [{"address": "a@x.example"}, {"address": {"email": "b@y.example"}}],
         "return_path": "s@z.example", "campaign_id": "spring", "options": {"smtputf8": false},
         "content": {"email_rfc822": "Subject: x\n\nhello [name]"}}"#;
@@ -50,13 +50,13 @@ fn a_whole_text_is_one_message_for_all() {
     let text = "Subject: x\r\n\r\nhello [name]\r\n".to_owned();
     let expected = [("s@z.example".to_owned(), recipients, text)];
     assert_eq!(messages(&transmission.posting), expected);
-    let Posting::Whole(letter) = &transmission.posting else { panic!("one for each") };
+    let Posting::Whole(letter) = &transmission.posting else { panic!("expected a single message") };
     assert_eq!(letter.choices.job.as_deref(), Some("spring"));
     assert_eq!((transmission.accepted, transmission.rejected.len()), (2, 0));
 }
 
 #[test]
-fn recipients_have_return_paths_of_their_own() {
+fn recipients_can_have_their_own_return_paths() {
     let json = r#"{"recipients": [{"address": "a@x.example", "return_path": "one@z.example"},
         {"address": "b@x.example"}], "return_path": "s@z.example",
         "content": {"email_rfc822": "Subject: [x]\n\n"}}"#;
@@ -66,7 +66,7 @@ fn recipients_have_return_paths_of_their_own() {
     assert!(sent("", json).iter().all(|(.., text)| text == "Subject: [x]\r\n\r\n"));
 }
 
-/// Two recipients, all kinds of pieces.
+/// A request with two recipients and every kind of content field.
 const PIECES: &str = r#"{
     "recipients": [{"address": "a@x.example"}, {"address": {"email": "b@x.example", "name": "Bob"}}],
     "content": {"from": "Ann <ann@z.example>", "subject": "[sale] für alle", "reply_to": "r@z.example",
@@ -76,7 +76,7 @@ const PIECES: &str = r#"{
         "attachments": [{"name": "a.txt", "type": "text/plain", "data": "aGVsbG8K"}]}}"#;
 
 #[test]
-fn each_recipient_of_pieces_sees_its_own_address_alone() {
+fn a_built_message_shows_each_recipient_only_its_own_address() {
     let messages = sent("", PIECES);
     assert_eq!(messages.len(), 2);
     for (own, other, (from, to, text)) in [
@@ -105,11 +105,11 @@ fn each_recipient_of_pieces_sees_its_own_address_alone() {
             assert!(text.contains(part), "{part:?} is not in {text}");
         }
     }
-    assert_eq!(messages, sent("", PIECES), "a repetition could not be known");
+    assert_eq!(messages, sent("", PIECES), "the output must be deterministic for duplicate detection");
 }
 
 #[test]
-fn recipients_that_cannot_be_read_are_left_out() {
+fn invalid_recipients_are_skipped() {
     let json = |recipients| {
         format!(
             r#"{{"recipients": [{recipients}], "return_path": "s@z.example",
@@ -128,7 +128,7 @@ fn recipients_that_cannot_be_read_are_left_out() {
 }
 
 #[test]
-fn what_would_have_to_act_is_refused_by_name() {
+fn unsupported_and_invalid_fields_are_rejected_by_name() {
     let whole = r#""email_rfc822": "A: b\n\n""#;
     let made = r#""from": "a@z.example", "subject": "x", "text": "y""#;
     for (outside, content, named) in [
@@ -167,14 +167,14 @@ fn a_source_may_let_clients_choose_a_virtual_mta() {
     let json = r#"{"recipients": [{"address": "a@x.example"}], "options": {"ip_pool": "fast"},
         "content": {"from": "a@z.example", "subject": "x", "text": "y"}}"#;
     let transmission = read("process-x-virtual-mta yes\n", json).unwrap();
-    let Posting::Each(batch) = transmission.posting else { panic!("without Message-ID") };
+    let Posting::Each(batch) = transmission.posting else { panic!("a message without Message-ID must become a batch") };
     let terms = merge::Terms { date: String::new(), expands_undefined: false };
     let letter = batch.message(&batch.recipients[0], &terms, 0);
     assert_eq!(letter.choices.vmta.as_deref(), Some("fast"));
 }
 
 #[test]
-fn answers_have_the_form_of_sparkposts() {
+fn responses_use_the_sparkpost_format() {
     let id = MessageId(7);
     let fault = Fault::missing("x");
     let stored = Answer::stored(id, 2, std::slice::from_ref(&fault));
@@ -190,7 +190,7 @@ fn answers_have_the_form_of_sparkposts() {
 }
 
 #[test]
-fn a_list_is_not_read_on_when_it_is_too_long() {
+fn parsing_stops_at_a_list_that_is_too_long() {
     let one = r#"{"address": "a@x.example"}"#;
     let many = vec![one; request::MAX_ITEMS + 1].join(",");
     let json = format!(r#"{{"recipients": [{many}], "content": {{"email_rfc822": "A: b\n\n"}}}}"#);
@@ -208,13 +208,13 @@ fn addresses_in_the_header_may_need_smtputf8() {
                 "subject": "ü", "text": "ü", "reply_to": "{reply_to}"}}}}"#
         );
         let posting = read("allow-smtputf8 yes\n", &json).unwrap().posting;
-        let Posting::Each(batch) = posting else { panic!("without Message-ID") };
+        let Posting::Each(batch) = posting else { panic!("a message without Message-ID must become a batch") };
         assert_eq!(batch.mail.smtputf8, needed, "{reply_to}");
     }
 }
 
 #[test]
-fn dots_out_of_place_get_quotes_in_the_header() {
+fn local_parts_with_stray_dots_are_quoted_in_the_header() {
     let json = r#"{"recipients": [{"address": "a..b@x.example"}],
         "content": {"from": "s@z.example", "subject": "x", "text": "x"}}"#;
     let (_, recipients, text) = sent("", json).remove(0);
@@ -223,7 +223,7 @@ fn dots_out_of_place_get_quotes_in_the_header() {
 }
 
 #[test]
-fn a_recipient_that_is_too_long_for_the_return_path_is_left_out_of_it() {
+fn verp_is_skipped_when_the_return_path_would_be_too_long() {
     let long = format!("{}@x.example", "x".repeat(240));
     let json = format!(
         r#"{{"recipients": [{{"address": "{long}"}}, {{"address": "b@x.example"}}],

@@ -1,5 +1,5 @@
-//! From a request to a message, or to one for each recipient. Gives what a connection over SMTP would
-//! have given; does no I/O.
+//! Converts an API request into one message, or one message per recipient. The result has the same
+//! form as that of an SMTP transaction. Performs no I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,55 +20,56 @@ use super::request::{Content, MAX_ITEMS, Mailbox, Options, Receiver, Request};
 use super::response::Fault;
 use crate::pickup::parser::push_lines;
 
-/// Characters of a job, and of the name of a virtual MTA.
+/// Maximum characters in a job id or virtual MTA name.
 const MAX_NAME_CHARS: usize = 255;
-/// Bytes of the hash of a request that make its boundaries.
+/// Number of bytes of the request's hash used in MIME boundaries.
 const SEED_BYTES: usize = 16;
-/// The variable in which a recipient's `To` stands.
+/// The name of the merge variable that holds a recipient's `To` value.
 const TO: &str = "to";
 
-/// What a request is read with.
+/// Parses requests, using the connection's details and source settings.
 pub(super) struct Terms {
     pub(super) settings: Arc<SourceSettings>,
     pub(super) greeting: Greeting,
     pub(super) tls: Tls,
-    /// Longest message.
+    /// Maximum message size.
     pub(super) max_bytes: u64,
 }
 
-/// What a request asks for.
+/// A parsed request.
 #[derive(Debug)]
 pub(super) struct Transmission {
     pub(super) posting: Posting,
-    /// Recipients that the message goes to.
+    /// The number of accepted recipients.
     pub(super) accepted: usize,
-    /// Why others are left out.
+    /// The errors of the rejected recipients.
     pub(super) rejected: Vec<Fault>,
 }
 
-/// A recipient that can be used.
+/// A recipient that passed validation.
 struct Reader {
     rcpt: RcptTo,
-    /// An envelope sender of its own.
+    /// The recipient's own envelope sender, if given.
     sender: Option<ReversePath>,
-    /// What stands in its `To`, where that is made here.
+    /// The value of the recipient's `To` field, if the message is built from fields.
     to: String,
 }
 
-/// A text with room before it.
+/// Message data, preceded by headroom for trace fields.
 struct Letter {
     body: BytesMut,
-    /// It wants a field `To`.
+    /// Whether the message was built from fields, and so still needs a `To` field.
     is_made: bool,
 }
 
 impl Terms {
-    /// Reads a whole request.
+    /// Parses a complete request body.
     pub(super) fn read(&self, json: impl AsRef<[u8]>) -> Result<Transmission, Vec<Fault>> {
         let request: Request = serde_json::from_slice(json.as_ref())
             .map_err(|error| vec![Fault::invalid(error.to_string())])?;
         let seed = seed(json.as_ref());
-        // What it says is in memory a second time now, and will be a third time as a message.
+        // Free the JSON early: the parsed request is a second copy of the content, and the message
+        // will be a third.
         drop(json);
         let Request { options, recipients, return_path, campaign_id, content } = request;
         self.check(&options).map_err(|fault| vec![fault])?;
@@ -96,7 +97,7 @@ impl Terms {
         Ok(Transmission { posting, accepted, rejected })
     }
 
-    /// Looks for what is asked and not done.
+    /// Rejects options that are unsupported or not enabled.
     fn check(&self, options: &Options) -> Result<(), Fault> {
         if options.open_tracking || options.click_tracking {
             return Err(Fault::invalid(
@@ -109,16 +110,16 @@ impl Terms {
         Ok(())
     }
 
-    /// The envelope but for its recipients.
+    /// Builds the equivalent of the `MAIL FROM` command and its parameters.
     fn mail(&self, path: Option<&str>, readers: &[Reader], utf8: bool) -> Result<MailFrom, Fault> {
         let own = || readers.iter().map(|reader| reader.sender.clone()).collect::<Option<Vec<_>>>();
         let path = match path {
             Some(path) => ReversePath::parse(path)
                 .map_err(|error| Fault::invalid(format!("return_path: {error}")))?,
-            // Then each recipient needs its own.
+            // Without a common return path, every recipient must have its own.
             None => own()
                 .and_then(|mut all| all.pop())
-                .ok_or_else(|| Fault::missing("return_path, or that of each recipient,"))?,
+                .ok_or_else(|| Fault::missing("return_path, for the request or for each recipient,"))?,
         };
         let is_ascii = |reader: &Reader| {
             let sender = reader.sender.as_ref();
@@ -141,7 +142,8 @@ impl Terms {
         })
     }
 
-    /// One message where all recipients get the same; else one for each.
+    /// Builds a single message if all recipients get identical mail, otherwise one message per
+    /// recipient.
     fn posting(
         &self,
         mut mail: MailFrom,
@@ -161,7 +163,8 @@ impl Terms {
         let is_same = !letter.is_made || readers.iter().all(|reader| reader.to == readers[0].to);
         let has_paths = readers.iter().any(|reader| reader.sender.is_some());
         let is_apart = has_paths || self.settings.verp_default && readers.len() > 1;
-        // One without Message-ID is known when it comes again, if it goes the way of many.
+        // A message without a Message-ID is stored as a batch, because duplicates are detected for
+        // batches even without one.
         if !is_same || is_apart || readers.len() == 1 && !is_named {
             return self.each(mail, readers, &choices, letter, is_same);
         }
@@ -207,7 +210,7 @@ impl Terms {
             let variables = Variables::of(given).map_err(|error| wrong(&error))?;
             let verp = self.settings.verp_default;
             let named = Personal::new(&mail, verp, reader.rcpt.clone(), variables.clone());
-            // As over SMTP, a return path that would get too long does without the recipient.
+            // As over SMTP, VERP is skipped if the return path would get too long.
             let personal = named.or_else(|_| Personal::new(&mail, false, reader.rcpt, variables));
             personal.map_err(|error| wrong(&error))
         };
@@ -228,13 +231,14 @@ impl Terms {
 }
 
 impl Letter {
-    /// In a header that was made here, all else is encoded.
+    /// Whether a generated header has non-ASCII addresses. All other non-ASCII text in it is
+    /// encoded.
     fn has_utf8_addresses(&self) -> bool {
         self.is_made && !Headers::parse(&self.body[HEADROOM_BYTES..]).section().is_ascii()
     }
 
-    /// The text with the field `To` before it. Where the field is a variable, brackets in the text get
-    /// the form in which they stand for themselves.
+    /// Returns the message with a `To` field prepended. If the field is a merge variable, brackets
+    /// in the rest of the message are escaped.
     fn addressed(&self, to: &str, has_names: bool) -> BytesMut {
         let text = &self.body[HEADROOM_BYTES..];
         let mut body = BytesMut::with_capacity(self.body.len() + to.len() + 64);
@@ -256,7 +260,7 @@ impl Letter {
     }
 }
 
-/// Recipients that can be used, and what is wrong with others.
+/// Splits the recipients into valid ones and the errors of the others.
 fn readers(recipients: &[Receiver], is_made: bool) -> (Vec<Reader>, Vec<Fault>) {
     let (mut readers, mut rejected) = (Vec::with_capacity(recipients.len()), Vec::new());
     for receiver in recipients {
@@ -280,7 +284,7 @@ fn reader(receiver: &Receiver, is_made: bool) -> Result<Reader, Fault> {
     })
 }
 
-/// The text of a message, with CRLF at the end of every line.
+/// Builds the message data, with every line ending in CRLF.
 fn letter(seed: &str, content: &Content) -> Result<Letter, Fault> {
     let Some(whole) = &content.email_rfc822 else {
         return Ok(Letter { body: lines(&mime_builder::text(content, seed)?)?, is_made: true });
@@ -292,7 +296,7 @@ fn letter(seed: &str, content: &Content) -> Result<Letter, Fault> {
         || !content.attachments.is_empty()
         || !content.inline_images.is_empty();
     if has_pieces {
-        return Err(Fault::invalid("content.email_rfc822 is all of content, or not there"));
+        return Err(Fault::invalid("content.email_rfc822 cannot be combined with other content fields"));
     }
     Ok(Letter { body: lines(whole.as_bytes())?, is_made: false })
 }
@@ -304,12 +308,12 @@ fn lines(text: &[u8]) -> Result<BytesMut, Fault> {
     Ok(body)
 }
 
-/// No message has the hash of its own request in it.
+/// Derives the MIME boundary seed from the request's hash, which the request itself cannot contain.
 fn seed(json: &[u8]) -> String {
     HEXLOWER.encode(&Sha256::digest(json)[..SEED_BYTES])
 }
 
-/// Job and virtual MTA as the request names them.
+/// Validates and returns the job id and virtual MTA named in the request.
 fn choices(options: &Options, job: Option<String>) -> Result<Choices, Fault> {
     let given = |what: &str, name: Option<String>| {
         let name = name.filter(|name| !name.is_empty());

@@ -1,5 +1,5 @@
-//! A file with SMTP commands (BSMTP) is given to the machine that serves clients, as if one had
-//! waited for each reply. Any refusal refuses the file.
+//! Batch SMTP (BSMTP): feeds a file of SMTP commands to the server state machine, as if a client
+//! had waited for each reply. Any negative reply rejects the whole file.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use convoy_smtp::server::{Action, Policy, Server, Setup};
 
 use super::parser::{Fault, Reading, push_lines, split_line};
 
-/// Who writes files may send to anybody.
+/// A relay policy that allows every recipient, since writers of pickup files are trusted.
 struct Everybody;
 
 impl Policy for Everybody {
@@ -21,7 +21,7 @@ impl Policy for Everybody {
     }
 }
 
-/// Reads a whole file.
+/// Parses a complete BSMTP file.
 pub(super) fn read(reading: &Reading, file: &[u8]) -> Result<Posting, Fault> {
     let mut lines = BytesMut::with_capacity(file.len() + file.len() / 16);
     push_lines(&mut lines, file, false)?;
@@ -35,7 +35,7 @@ pub(super) fn read(reading: &Reading, file: &[u8]) -> Result<Posting, Fault> {
     };
     let mut server = Server::new(reading.now, setup);
     server.greet(reading.now);
-    // A file need not introduce itself; one that does is heard, too.
+    // A file may omit `EHLO`. If it has one, that is processed as well.
     let mut found = say(&mut server, reading, b"EHLO pickup\r\n")?;
     let mut rest = &lines[..];
     while found.is_none() && !rest.is_empty() {
@@ -52,7 +52,8 @@ pub(super) fn read(reading: &Reading, file: &[u8]) -> Result<Posting, Fault> {
     }
 }
 
-/// Gives the machine a line, and takes its answers. A message comes of the last line of one.
+/// Feeds one line to the state machine and checks its replies. Returns the message if the line
+/// completes one.
 fn say(server: &mut Server, reading: &Reading, mut line: &[u8]) -> Result<Option<Posting>, Fault> {
     loop {
         while let Some(action) = server.poll() {
@@ -61,13 +62,13 @@ fn say(server: &mut Server, reading: &Reading, mut line: &[u8]) -> Result<Option
                 Action::Submit(incoming) => return Ok(Some(Posting::Whole(incoming))),
                 Action::SubmitMerge(batch) => return Ok(Some(Posting::Each(batch))),
                 Action::Log(_) => {}
-                // What would lead here is refused, but for QUIT.
+                // STARTTLS, AUTH and sender checks are disabled, so only QUIT gets here.
                 Action::StartTls | Action::Authenticate(_) | Action::Check(_) | Action::Close => {
                     return Err(Fault::NoMessage);
                 }
             }
         }
-        // Nothing is taken of an end that is missing.
+        // The state machine consumes nothing of an incomplete line.
         let taken = server.receive(reading.now, line);
         if taken == 0 {
             return Ok(None);
@@ -76,7 +77,7 @@ fn say(server: &mut Server, reading: &Reading, mut line: &[u8]) -> Result<Option
     }
 }
 
-/// Stops at a reply that refuses something.
+/// Returns an error for the first 4xx or 5xx reply.
 fn heed(replies: &[u8]) -> Result<(), Fault> {
     let refuses = |line: &&[u8]| matches!(line.first(), Some(b'4' | b'5'));
     match replies.split(|byte| *byte == b'\n').find(refuses) {
@@ -85,7 +86,7 @@ fn heed(replies: &[u8]) -> Result<(), Fault> {
     }
 }
 
-/// A reply in one line, for the log.
+/// Formats a reply as one line for the log.
 pub(super) fn words(reply: &Reply) -> String {
     let mut bytes = BytesMut::new();
     reply.write(&mut bytes);

@@ -1,7 +1,8 @@
-//! Files and directories of the pickup. Everything here blocks, on threads that may.
+//! File system operations for the pickup directory. All functions block and must run on a blocking
+//! thread.
 //!
-//! Whoever may write to the directory is no friend of this process: nothing but regular files is
-//! opened, no link is followed, and no name leads out of the directory.
+//! Directory contents are treated as hostile: only regular files are opened, symbolic links are not
+//! followed, and no name can lead out of the directory.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata, OpenOptions, TryLockError};
@@ -16,21 +17,21 @@ use rustix::fs::{Access, Mode, OFlags, access};
 
 use super::watch::Stamp;
 
-/// Rights of a copy: it may hold anybody's mail.
+/// The mode of a copied file. It is private because it may contain any user's mail.
 const PRIVATE: u32 = 0o600;
-/// Only the owner of a file, or of its directory, may remove it from there.
+/// The sticky bit: only the owner of a file or of its directory may remove the file.
 const STICKY: u32 = 0o1000;
 
-/// Why a file is not taken.
+/// Why a file was not imported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Trouble {
-    /// It will never be.
+    /// The file is permanently invalid.
     Bad(String),
-    /// Something about this file has to change first.
+    /// A problem with this file must be resolved first; retry later.
     PutOff(String),
-    /// It is being written, or gone, or its turn comes in a moment.
+    /// The file is being written, has disappeared or must wait briefly; retry soon.
     Changing,
-    /// No file can be taken now.
+    /// No file can be imported at the moment.
     All(String),
 }
 
@@ -45,28 +46,28 @@ impl Stamp {
     }
 }
 
-/// Makes both directories where they are missing.
+/// Creates the pickup directory and the bad directory if they are missing.
 pub(super) fn prepare(pickup: &Pickup) -> io::Result<()> {
     fs::create_dir_all(&pickup.directory)?;
     fs::create_dir_all(&pickup.bad_directory)
 }
 
-/// Names in the directory that could be files with messages. Directories are not, and neither is what
-/// begins with a dot: it is not complete yet.
+/// Lists the names of possible message files. Skips directories, and names that begin with a dot,
+/// which mark incomplete files.
 pub(super) fn names(directory: &Path) -> io::Result<impl Iterator<Item = OsString> + use<>> {
     let hidden = |name: &OsStr| name.as_bytes().starts_with(b".");
-    // Of an entry that cannot be read, the next look finds out more.
+    // An unreadable entry is skipped, and seen again in the next scan.
     let entries = fs::read_dir(directory)?.flatten();
     let files = entries.filter(|entry| !entry.file_type().is_ok_and(|kind| kind.is_dir()));
     Ok(files.map(|entry| entry.file_name()).filter(move |name| !hidden(name)))
 }
 
-/// What the system says of a file; of a link, not of what it leads to.
+/// Returns a file's metadata, without following symbolic links.
 pub(super) fn stamp(path: &Path) -> Option<Stamp> {
     fs::symlink_metadata(path).ok().map(|metadata| Stamp::of(&metadata))
 }
 
-/// Reads a file that is the one that `stamp` tells of, if this process may also remove it.
+/// Reads a file, provided that it still matches `stamp` and that this process may also remove it.
 pub(super) fn read(path: &Path, stamp: Stamp, max_bytes: u64) -> Result<Vec<u8>, Trouble> {
     let metadata = fs::symlink_metadata(path).map_err(gone_or)?;
     if Stamp::of(&metadata) != stamp {
@@ -74,16 +75,17 @@ pub(super) fn read(path: &Path, stamp: Stamp, max_bytes: u64) -> Result<Vec<u8>,
     }
     check_removable(path, &metadata)?;
     if !metadata.is_file() {
-        return Err(Trouble::Bad("it is no regular file".to_owned()));
+        return Err(Trouble::Bad("not a regular file".to_owned()));
     }
     if stamp.size_bytes > max_bytes {
-        return Err(Trouble::Bad(format!("it has more than {max_bytes} bytes")));
+        return Err(Trouble::Bad(format!("the file has more than {max_bytes} bytes")));
     }
     let file = open(path).map_err(|error| match error.kind() {
-        ErrorKind::PermissionDenied => Trouble::Bad(format!("it cannot be read: {error}")),
+        ErrorKind::PermissionDenied => Trouble::Bad(format!("cannot read the file: {error}")),
         _ => gone_or(error),
     })?;
-    // A program that writes in place may say so. Where files cannot be locked nobody does.
+    // A writer may lock the file while writing it in place. If the file system does not support
+    // locks, the file is treated as unlocked.
     if matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
         return Err(Trouble::Changing);
     }
@@ -92,7 +94,7 @@ pub(super) fn read(path: &Path, stamp: Stamp, max_bytes: u64) -> Result<Vec<u8>,
     if !same() {
         return Err(Trouble::Changing);
     }
-    let failed = |error| Trouble::PutOff(format!("it cannot be read: {error}"));
+    let failed = |error| Trouble::PutOff(format!("cannot read the file: {error}"));
     (&file).take(stamp.size_bytes + 1).read_to_end(&mut content).map_err(failed)?;
     if content.len() as u64 == stamp.size_bytes && same() {
         Ok(content)
@@ -108,13 +110,14 @@ fn gone_or(error: io::Error) -> Trouble {
     }
 }
 
-/// Opens what is there without following a link, and without waiting for the other end of a pipe.
+/// Opens a file without following a symbolic link and without blocking on a FIFO.
 fn open(path: &Path) -> io::Result<File> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
 }
 
-/// A file that was stored and stays would be sent again later.
+/// Checks that the file can be removed. An imported file that stays in place would be sent again
+/// later.
 fn check_removable(path: &Path, file: &Metadata) -> Result<(), Trouble> {
     let directory = path.parent().unwrap_or(path);
     let unusable = |error: io::Error| Trouble::All(format!("{}: {error}", directory.display()));
@@ -124,10 +127,10 @@ fn check_removable(path: &Path, file: &Metadata) -> Result<(), Trouble> {
     if about.mode() & STICKY == 0 || me == 0 || [about.uid(), file.uid()].contains(&me) {
         return Ok(());
     }
-    Err(Trouble::PutOff("its directory lets only the owner of a file remove it".to_owned()))
+    Err(Trouble::PutOff("the directory's sticky bit allows only the file's owner to remove it".to_owned()))
 }
 
-/// Removes a file whose message is stored; one that took its name meanwhile stays.
+/// Removes a file whose message is stored, unless another file has replaced it in the meantime.
 pub(super) fn remove(path: &Path, stamp: Stamp) -> io::Result<()> {
     match self::stamp(path) {
         Some(now) if now.has_content_of(stamp) => fs::remove_file(path),
@@ -135,7 +138,7 @@ pub(super) fn remove(path: &Path, stamp: Stamp) -> io::Result<()> {
     }
 }
 
-/// Moves a file to the bad directory; gives its new place. No file there is replaced.
+/// Moves a file to the bad directory and returns its new path. Never overwrites a file there.
 pub(super) fn set_aside(path: &Path, bad_directory: &Path) -> io::Result<PathBuf> {
     let name = path.file_name().unwrap_or_default();
     let mut target = bad_directory.join(name);
@@ -151,16 +154,16 @@ pub(super) fn set_aside(path: &Path, bad_directory: &Path) -> io::Result<PathBuf
     Ok(target)
 }
 
-/// The same to another file system.
+/// Moves a file to another file system by copying and then removing it.
 fn copy(path: &Path, target: &Path) -> io::Result<()> {
     let mut from = open(path)?;
     if !from.metadata()?.is_file() {
-        return Err(io::Error::other("only regular files can go to another file system"));
+        return Err(io::Error::other("only regular files can be moved to another file system"));
     }
     let mut to = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(target)?;
     let copied = io::copy(&mut from, &mut to).and_then(|_| to.sync_all());
     if copied.is_err() {
-        // What is there is not the file. Should it stay, it is in nobody's way.
+        // Remove the incomplete copy. It does no harm if that fails.
         let _left = fs::remove_file(target);
     }
     copied.and_then(|()| fs::remove_file(path))
@@ -181,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn only_regular_files_that_did_not_change_are_read() {
+    fn only_unchanged_regular_files_are_read() {
         let place = tempfile::tempdir().unwrap();
         let at = |name: &str| place.path().join(name);
         fs::write(at("file"), "text").unwrap();
@@ -199,18 +202,18 @@ mod tests {
         let before = stamp(&at("file")).unwrap();
         let writer = OpenOptions::new().append(true).open(at("file")).unwrap();
         writer.lock().unwrap();
-        assert_eq!(read_now("file", 9), Err(Trouble::Changing), "somebody has locked it");
+        assert_eq!(read_now("file", 9), Err(Trouble::Changing), "a writer has locked the file");
         drop(writer);
         fs::write(at("file"), "longer").unwrap();
         assert_eq!(read(&at("file"), before, 9), Err(Trouble::Changing));
         remove(&at("file"), before).unwrap();
-        assert!(at("file").exists(), "it is another file by now");
+        assert!(at("file").exists(), "a replaced file must not be removed");
         remove(&at("file"), stamp(&at("file")).unwrap()).unwrap();
-        assert_eq!(read(&at("file"), before, 9), Err(Trouble::Changing), "it is gone");
+        assert_eq!(read(&at("file"), before, 9), Err(Trouble::Changing), "the file was removed");
     }
 
     #[test]
-    fn what_is_set_aside_replaces_nothing() {
+    fn moving_to_the_bad_directory_overwrites_nothing() {
         let place = tempfile::tempdir().unwrap();
         let at = |name: &str| place.path().join(name);
         let pickup =

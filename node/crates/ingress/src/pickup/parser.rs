@@ -1,5 +1,6 @@
-//! What a file in the pickup directory says: lines with the envelope and then the message, or the
-//! SMTP commands that would submit one. Gives what a connection would have given; does no I/O.
+//! Pickup file parser. A file holds either envelope lines followed by the message, or the SMTP
+//! commands that would submit it. The result has the same form as that of an SMTP transaction.
+//! Performs no I/O.
 
 use std::sync::Arc;
 
@@ -16,17 +17,17 @@ use memchr::memchr;
 
 use super::bsmtp;
 
-/// Receivers of one file: as many as a message over SMTP may have.
+/// Maximum recipients per file, the same as for SMTP.
 const MAX_RECEIVERS: usize = 10_000;
 
-/// The header field whose address comes before that of `x-sender`: for software that chooses the
-/// sender itself and lets people add fields.
+/// A header field whose address takes precedence over `x-sender`. It exists for software that sets
+/// the sender itself but lets users add header fields.
 pub(super) const OVERRIDE: &str = "x-sender-override";
 
-/// Why a file holds no message that can be taken.
+/// Why a file does not contain an acceptable message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Fault {
-    #[error("it begins with neither x-sender and x-receiver lines nor SMTP commands")]
+    #[error("the file begins with neither x-sender and x-receiver lines nor SMTP commands")]
     NoEnvelope,
     #[error("there is no x-sender line")]
     NoSender,
@@ -49,32 +50,32 @@ pub(crate) enum Fault {
     #[error("the message has more than {0} bytes")]
     TooLarge(u64),
     #[error(
-        "the SMTP commands submit no message: its end, a line with nothing but a dot, is missing"
+        "the SMTP commands submit no message: its end, a line with a single dot, is missing"
     )]
     NoMessage,
-    #[error("more follows the message, and one file holds one")]
+    #[error("more data follows the message, but a file may hold only one")]
     SecondMessage,
-    /// An SMTP reply that is no good one.
+    /// A command in the file got this negative SMTP reply.
     #[error("{0}")]
     Refused(String),
 }
 
-/// How files are read.
+/// Parses pickup files with the given settings.
 pub(super) struct Reading {
     pub(super) settings: Arc<SourceSettings>,
-    /// `pickup-remove-dot`.
+    /// The value of `pickup-remove-dot`.
     pub(super) remove_dot: bool,
-    /// Longest message.
+    /// Maximum message size.
     pub(super) max_bytes: u64,
     pub(super) now: Instant,
 }
 
-/// What a line before the message is about.
+/// The kind of an envelope line at the start of a file.
 #[derive(Clone, Copy)]
 enum Lead {
     Sender,
     Receiver,
-    /// It is a field of the message's header as well as one of the envelope.
+    /// An envelope line that is also kept as a header field of the message.
     Header,
 }
 
@@ -87,11 +88,11 @@ const LEADS: [(&str, Lead); 5] = [
 ];
 
 impl Reading {
-    /// Reads a whole file.
+    /// Parses a complete file.
     ///
     /// # Errors
     ///
-    /// Says why it will never be taken.
+    /// Returns the reason that the file is permanently invalid.
     pub(super) fn read(&self, file: &[u8]) -> Result<Posting, Fault> {
         let first = file.split(u8::is_ascii_whitespace).next().unwrap_or_default();
         let is = |verb: &&str| first.eq_ignore_ascii_case(verb.as_bytes());
@@ -186,12 +187,12 @@ impl Reading {
     }
 }
 
-/// The first line with its end, and what follows.
+/// Splits off the first line, including its line ending.
 pub(super) fn split_line(text: &[u8]) -> (&[u8], &[u8]) {
     text.split_at(memchr(b'\n', text).map_or(text.len(), |end| end + 1))
 }
 
-/// What a line of the envelope is about, and its value.
+/// Parses an envelope line into its kind and value.
 fn lead(line: &[u8]) -> Option<(Lead, &[u8])> {
     let (name, value) = line.split_at(memchr(b':', line)?);
     let name = name.trim_ascii_end();
@@ -204,7 +205,7 @@ fn sender_of(name: &'static str, value: &[u8]) -> Result<ReversePath, Fault> {
     ReversePath::parse(text).map_err(|error| Fault::Address(name, error))
 }
 
-/// Appends text with CRLF at the end of every line, whatever it has. `remove_dot` takes one dot from
+/// Appends text, converting all line endings to CRLF. With `remove_dot`, one dot is removed from
 /// lines that begin with two.
 pub(crate) fn push_lines(
     out: &mut BytesMut,

@@ -15,7 +15,7 @@ use super::*;
 use crate::Surroundings;
 use crate::context::Patience;
 
-/// Keeps what it is given; fails as often as it is told.
+/// A fake queue that records submissions and returns the scripted failures.
 #[derive(Default)]
 struct Store {
     stored: Mutex<Vec<Submission>>,
@@ -69,7 +69,8 @@ impl Site {
         names
     }
 
-    /// Notes what is there, and takes it a moment later.
+    /// Scans once to register the files, waits until they count as complete, and scans again to
+    /// import them.
     async fn settle(&mut self) -> Duration {
         self.looker.turn().await;
         tokio::time::sleep(Duration::from_millis(1050)).await;
@@ -80,7 +81,7 @@ impl Site {
 const GOOD: &str = "x-sender: a@b.example\nx-receiver: c@d.example\nx-job: j\nSubject: s\n\nhi\n";
 
 #[tokio::test]
-async fn messages_are_stored_and_what_holds_none_is_set_aside() {
+async fn valid_files_are_stored_and_invalid_files_are_moved_away() {
     let mut site = Site::new("<acct-file a.csv>\n records r\n</acct-file>\n");
     assert_eq!(site.looker.turn().await, LOOK_EVERY);
     site.write("good", GOOD);
@@ -111,7 +112,7 @@ async fn a_file_stays_until_it_is_stored_and_keeps_its_id() {
     site.write("a", GOOD);
     *site.store.failures.lock() = vec![SubmitError::Unknown, SubmitError::NoQuorum];
     assert_eq!(site.settle().await, LOOK_EVERY);
-    assert_eq!(site.looker.turn().await, LOOK_EVERY * 2, "it takes longer each time");
+    assert_eq!(site.looker.turn().await, LOOK_EVERY * 2, "the delay doubles after each failure");
     assert_eq!(site.names("in"), ["a"]);
     site.phase.send_replace(Phase::Declining);
     site.looker.turn().await;
@@ -119,7 +120,7 @@ async fn a_file_stays_until_it_is_stored_and_keeps_its_id() {
     site.phase.send_replace(Phase::Running);
     assert_eq!(site.looker.turn().await, LOOK_EVERY);
     assert!(site.names("in").is_empty());
-    // Another file of that name is another message.
+    // A new file with the same name is a new message.
     site.write("a", GOOD);
     site.settle().await;
     let ids: Vec<_> = site.store.stored.lock().iter().map(|s| s.envelope.id).collect();
@@ -128,7 +129,7 @@ async fn a_file_stays_until_it_is_stored_and_keeps_its_id() {
 }
 
 #[tokio::test]
-async fn of_a_file_that_is_stored_in_part_only_the_rest_is_stored_later() {
+async fn a_partially_stored_file_resumes_with_the_remaining_messages() {
     let mut site = Site::new("");
     site.looker.turn().await;
     let merge = "XMRG FROM:<a@b.example>\nRCPT TO:<c@d.example>\nRCPT TO:<e@d.example>\n\
@@ -138,7 +139,8 @@ async fn of_a_file_that_is_stored_in_part_only_the_rest_is_stored_later() {
     site.settle().await;
     assert_eq!(site.names("in"), ["a"]);
     assert_eq!(site.store.stored.lock().len(), 3);
-    // The queue may have forgotten by then what it has.
+    // Retry now. In production, the queue may have forgotten the stored ids by the time of the
+    // retry.
     site.looker.watch.put_off(OsStr::new("a"), monotonic(), false);
     site.looker.turn().await;
     assert!(site.names("in").is_empty());
@@ -149,7 +151,7 @@ async fn of_a_file_that_is_stored_in_part_only_the_rest_is_stored_later() {
 }
 
 #[tokio::test]
-async fn a_file_may_ask_for_return_paths_that_name_the_recipients() {
+async fn a_file_can_request_verp() {
     let mut site = Site::new("");
     site.looker.turn().await;
     let commands = "MAIL FROM:<a@b.example> VERP\nRCPT TO:<c@d.example>\nRCPT TO:<e@d.example>\n\

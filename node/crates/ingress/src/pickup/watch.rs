@@ -1,5 +1,5 @@
-//! Which files of a directory are complete, and which of them wait. Decides from names, and from what
-//! the system says of as few files as possible.
+//! File change detection: decides which files in the pickup directory are complete and which must
+//! wait. It works from names and calls `stat` on as few files as possible.
 
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
@@ -7,38 +7,38 @@ use std::time::Duration;
 
 use convoy_base::clock::Instant;
 
-/// A file that has not changed for so long is complete.
+/// A file counts as complete once it has been unchanged for this long.
 const QUIET: Duration = Duration::from_secs(1);
-/// Names that are looked at in one turn, and remembered.
+/// Maximum number of names examined and tracked per scan.
 const NAMES_MAX: usize = 10_000;
-/// Files that are taken in one turn.
+/// Maximum number of files imported per scan.
 pub(super) const TURN_MAX: usize = 256;
 
-/// What changes whenever a file does, be it written, renamed or replaced.
+/// File metadata that changes whenever the file is written, renamed or replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stamp {
     pub(super) inode: u64,
     pub(super) size_bytes: u64,
-    /// When it was written: seconds and nanoseconds.
+    /// The mtime, in seconds and nanoseconds.
     pub(super) written: (i64, i64),
-    /// When anything about it changed. Nobody can set this time.
+    /// The ctime, in seconds and nanoseconds. Users cannot set it.
     pub(super) changed: (i64, i64),
 }
 
 impl Stamp {
-    /// Is it the same file with the same bytes, whatever became of its rights?
+    /// Whether this is the same file with the same content, ignoring permission changes.
     pub(super) fn has_content_of(self, other: Self) -> bool {
         let content = |stamp: Self| (stamp.inode, stamp.size_bytes, stamp.written);
         content(self) == content(other)
     }
 }
 
-/// A file that is complete.
+/// A file that is complete and ready to import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Found {
     pub(super) name: OsString,
     pub(super) stamp: Stamp,
-    /// Its message is stored already, and it has only to go.
+    /// Whether the message is already stored, so that the file only has to be removed.
     pub(super) stored: bool,
 }
 
@@ -50,21 +50,22 @@ struct Seen {
 }
 
 impl Seen {
-    /// Is it still the same? A stored file may be given other rights so that it can be removed.
+    /// Whether the file is unchanged. Permission changes on a stored file are ignored, since an
+    /// operator may make them to allow its removal.
     fn is(&self, stamp: Stamp) -> bool {
         self.stamp == stamp || (self.stored && self.stamp.has_content_of(stamp))
     }
 }
 
-/// What is known of the files of a directory.
+/// The tracked state of the files in a directory.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
     seen: HashMap<OsString, Seen>,
 }
 
 impl Watch {
-    /// Takes the names in the directory; gives files that are complete, at most [`TURN_MAX`]. `stamp`
-    /// asks the system about one.
+    /// Takes the names in the directory and returns at most [`MAX_FILES_PER_SCAN`] complete files.
+    /// `stamp` fetches the metadata of one file.
     pub(super) fn look(
         &mut self,
         now: Instant,
@@ -72,7 +73,8 @@ impl Watch {
         stamp: impl Fn(&OsStr) -> Option<Stamp>,
     ) -> Vec<Found> {
         let mut before = std::mem::take(&mut self.seen);
-        // While one stays that was stored, others might stay as well, and come again after a restart.
+        // While an imported file cannot be removed, import no others: they might also stay, and be
+        // imported again after a restart.
         let stuck = before.values().any(|file| file.stored);
         let mut found = Vec::new();
         for name in names.take(NAMES_MAX) {
@@ -97,12 +99,12 @@ impl Watch {
         found
     }
 
-    /// Was there a file of this name at the last look?
+    /// Whether the last scan saw a file with this name.
     pub(super) fn knows(&self, name: &OsStr) -> bool {
         self.seen.contains_key(name)
     }
 
-    /// Leaves a file alone until then.
+    /// Skips a file until the given time.
     pub(super) fn put_off(&mut self, name: &OsStr, until: Instant, stored: bool) {
         if let Some(file) = self.seen.get_mut(name) {
             file.not_before = until;
@@ -110,7 +112,7 @@ impl Watch {
         }
     }
 
-    /// A file is gone; another one may come under its name.
+    /// Forgets a removed file, so that a new file with the same name is tracked afresh.
     pub(super) fn forget(&mut self, name: &OsStr) {
         self.seen.remove(name);
     }
@@ -124,7 +126,7 @@ mod tests {
 
     const STAMP: Stamp = Stamp { inode: 1, size_bytes: 5, written: (1, 0), changed: (1, 0) };
 
-    /// A directory whose time stands still between looks.
+    /// A fake directory with a manually advanced clock.
     struct Case {
         watch: Watch,
         now: Instant,
@@ -136,7 +138,7 @@ mod tests {
             Self { watch: Watch::default(), now: monotonic(), files: files.to_vec() }
         }
 
-        /// Names found complete after `ms` more.
+        /// Advances the clock by `ms`, scans, and returns the names of the complete files.
         fn after(&mut self, ms: u64) -> Vec<String> {
             self.now += Duration::from_millis(ms);
             let names = self.files.iter().map(|(name, _)| OsString::from(name));
@@ -157,14 +159,14 @@ mod tests {
         assert_eq!(case.after(200), ["a"], "b was written to");
         assert_eq!(case.after(1000), ["a", "b"]);
         case.watch.forget(OsStr::new("a"));
-        assert_eq!(case.after(0), ["b"], "another a has come");
-        // Replaced by one that looks the same.
+        assert_eq!(case.after(0), ["b"], "this is a new file named a");
+        // File b is replaced by one that differs only in ctime.
         case.files[1].1.changed = (1, 1);
         assert_eq!(case.after(1000), ["a"]);
     }
 
     #[test]
-    fn a_file_that_is_put_off_waits_and_others_do_not() {
+    fn a_deferred_file_does_not_delay_others() {
         let mut case = Case::new(&[("a", STAMP), ("b", STAMP)]);
         case.after(0);
         assert_eq!(case.after(1000), ["a", "b"]);
@@ -175,12 +177,12 @@ mod tests {
     }
 
     #[test]
-    fn while_a_stored_file_stays_nothing_else_is_taken() {
+    fn no_file_is_imported_while_a_stored_file_cannot_be_removed() {
         let mut case = Case::new(&[("a", STAMP), ("b", STAMP)]);
         case.after(0);
         assert_eq!(case.after(1000), ["a", "b"]);
         case.watch.put_off(OsStr::new("a"), case.now, true);
-        // Its rights were changed, which makes no other file of it.
+        // A permission change does not make it a different file.
         case.files[0].1.changed = (9, 9);
         assert_eq!(case.after(1000), ["a"]);
         case.watch.forget(OsStr::new("a"));
@@ -189,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_is_bounded_and_files_are_not_asked_about_in_vain() {
+    fn a_scan_is_bounded_and_avoids_needless_stat_calls() {
         let asked = std::cell::Cell::new(0);
         let stamp = |_: &OsStr| {
             asked.set(asked.get() + 1);
@@ -200,7 +202,7 @@ mod tests {
         assert!(watch.look(now, names(), stamp).is_empty());
         assert_eq!(asked.replace(0), NAMES_MAX);
         assert!(watch.look(now, names(), stamp).is_empty());
-        assert_eq!(asked.replace(0), 0, "it is too early for all of them");
+        assert_eq!(asked.replace(0), 0, "no file is due yet");
         assert_eq!(watch.look(now + QUIET, names(), stamp).len(), TURN_MAX);
         assert_eq!(asked.get(), TURN_MAX);
         assert_eq!(watch.seen.len(), NAMES_MAX);

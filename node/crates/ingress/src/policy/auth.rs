@@ -1,4 +1,5 @@
-//! Who a client is: `<smtp-user>` by password or certificate, and how often it may fail.
+//! Client authentication: `<smtp-user>` by password or certificate, and rate limiting of failed
+//! attempts.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -15,19 +16,19 @@ use rustls_pki_types::CertificateDer;
 
 use crate::admission::network_of;
 
-/// How long the answer to a failed AUTH is held back.
+/// Delay before replying to a failed AUTH.
 pub(crate) const FAILURE_DELAY: Duration = Duration::from_secs(2);
-/// Clients whose failures are remembered.
+/// Maximum number of clients whose failures are tracked.
 const MAX_CLIENTS: usize = 10_000;
 
-/// The certificates that stand for users: the first one of each user's file.
+/// Maps client certificates to users. A user's certificate is the first one in that user's file.
 #[derive(Default)]
 pub(crate) struct CertificateUsers {
     names: HashMap<Vec<u8>, String>,
 }
 
 impl CertificateUsers {
-    /// Reads the files of all users with `authentication-method certificate`.
+    /// Loads the certificate files of all users with `authentication-method certificate`.
     pub(crate) fn load(config: &Config) -> Result<Self, TlsError> {
         let mut names = HashMap::new();
         for user in config.users.values() {
@@ -44,13 +45,13 @@ impl CertificateUsers {
         self.names.is_empty()
     }
 
-    /// The user to whom exactly this certificate belongs.
+    /// The user whose certificate is identical to the presented one.
     pub(crate) fn user(&self, presented: &CertificateDer<'_>) -> Option<&str> {
         self.names.get(presented.as_ref()).map(String::as_str)
     }
 }
 
-/// The user whose password these credentials prove.
+/// Returns the user if the credentials match that user's password.
 pub(crate) fn prove<'a>(config: &'a Config, credentials: &Credentials) -> Option<&'a SmtpUser> {
     let user = config.users.get(credentials.user())?;
     match &user.method {
@@ -59,7 +60,7 @@ pub(crate) fn prove<'a>(config: &'a Config, credentials: &Credentials) -> Option
     }
 }
 
-/// The user with the settings that hold for it at this client.
+/// The user's identity, with the source settings that apply to the user at this client address.
 pub(crate) fn identity(
     config: &Config,
     client: IpAddr,
@@ -72,7 +73,7 @@ pub(crate) fn identity(
     }
 }
 
-/// Failed attempts per client.
+/// Failed authentication attempts per client.
 #[derive(Default)]
 pub(crate) struct Failures {
     windows: Mutex<HashMap<IpAddr, Window>>,
@@ -92,7 +93,7 @@ impl Window {
 }
 
 impl Failures {
-    /// Has the client failed as often as `smtp-max-auth-failure-rate` allows?
+    /// Whether the client has reached `smtp-max-auth-failure-rate` and is locked out.
     pub(crate) fn locked(&self, now: Instant, client: IpAddr, rate: Option<Rate>) -> bool {
         let Some(rate) = rate else { return false };
         let windows = self.windows.lock();
@@ -131,7 +132,7 @@ mod tests {
     const RATE: Option<Rate> = Some(Rate { events: 2, period: Duration::from_secs(60) });
 
     #[test]
-    fn a_client_is_locked_for_the_rest_of_the_period() {
+    fn a_client_is_locked_out_for_the_rest_of_the_period() {
         let (failures, now) = (Failures::default(), monotonic());
         let (one, other) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));
         failures.count(now, one, RATE);
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn other_addresses_of_the_same_network_do_not_help() {
+    fn failures_are_counted_per_ipv6_network() {
         let (failures, now) = (Failures::default(), monotonic());
         let [one, neighbour, other] =
             ["2001:db8::1", "2001:db8::ffff:1", "2001:db8:0:1::1"].map(|ip| ip.parse().unwrap());

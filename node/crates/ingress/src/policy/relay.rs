@@ -1,4 +1,4 @@
-//! To whom strangers may send through here.
+//! Relay control: the recipients to which clients without relay permission may send.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use convoy_config::settings::{Config, SourceSettings};
 use convoy_message::address::Address;
 use convoy_smtp::server::Policy;
 
-/// Relay rules of one generation of the configuration.
+/// The relay rules of one version of the configuration.
 pub(crate) struct RelayRules(pub(crate) Arc<Config>);
 
 impl Policy for RelayRules {

@@ -1,8 +1,8 @@
-//! Who sends a message, and who signed it: looked at before it is taken, where its source asks for
-//! that.
+//! Inbound sender checks: SPF, reverse DNS (iprev) and DKIM. They run before a message is accepted,
+//! if its source enables them.
 //!
-//! Owns how many checks are under way and how long one may take. A DNS that does not answer makes a
-//! temporary error of a check; it never loses mail.
+//! This module limits how many checks run concurrently and how long each may take. An unresponsive
+//! DNS server yields a temporary error, so mail is never lost.
 
 mod dns;
 
@@ -26,37 +26,41 @@ use tokio::task::spawn_blocking;
 use self::dns::Look;
 use crate::admission::fair_semaphore::Turns;
 
-/// Checks under way at once; the others wait. Each asks for one name at a time, which leaves delivery
-/// half of what the resolver looks up at once.
+/// Maximum concurrent checks; further checks wait. Each check has one DNS query in flight at a
+/// time, which leaves half of the resolver's concurrency for delivery.
 const CHECKS_MAX: usize = 128;
-/// Those for one client: whoever makes it wait for names that never answer waits alone.
+/// Maximum concurrent checks per client, so that a client whose DNS lookups hang delays only
+/// itself.
 const CLIENT_CHECKS_MAX: usize = 16;
-/// A check that takes longer, with its wait, ends in a temporary error (RFC 7208 4.6.4).
+/// Timeout of a check, including the wait for a permit. A check that exceeds it yields a temporary
+/// error (RFC 7208 4.6.4).
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
-/// Names of a client that are looked up.
+/// Maximum number of a client's PTR names that are resolved.
 const NAMES_MAX: usize = 10;
-/// Bytes of a message that are hashed without keeping other connections waiting.
+/// Messages up to this size are hashed on the connection's thread, which is quick enough not to
+/// delay other connections.
 const QUICK_BYTES: usize = 256 * 1024;
 
-/// The checks of a node.
+/// Runs the sender checks of a node.
 pub(crate) struct Checks {
     resolver: Arc<dyn Resolve>,
     turns: Turns,
     patience: Duration,
 }
 
-/// What was found out about a message.
+/// The results of the checks for one message.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Findings {
-    /// Names that only this server and its cluster may give results under.
+    /// The host names of this server and its cluster. Incoming `Authentication-Results` fields
+    /// under these names are forged and are removed.
     pub(crate) speakers: Vec<String>,
     results: Vec<Finding>,
-    /// What the DNS was asked, by check, where that is to be told.
+    /// The DNS queries of each check for which tracing is enabled.
     traces: Vec<(&'static str, Vec<String>)>,
 }
 
 impl Findings {
-    /// The fields for the top of the header.
+    /// The header fields to prepend to the message.
     pub(crate) fn fields(&self, host: &str) -> String {
         let mut fields = auth_results::field(host, &self.results);
         for (method, lines) in &self.traces {
@@ -67,7 +71,7 @@ impl Findings {
         fields
     }
 
-    /// What the log tells of it.
+    /// The log lines for the traced checks.
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut told = Vec::new();
         for (method, lines) in &self.traces {
@@ -76,7 +80,7 @@ impl Findings {
             told.extend(results.map(|finding| {
                 let Judgement { verdict, reason } = &finding.judgement;
                 let reason = if reason.is_empty() { String::new() } else { format!(": {reason}") };
-                // It may repeat what others have in their DNS.
+                // The reason may quote untrusted DNS data, so control characters are replaced.
                 format!("{method}: {}{reason}", verdict.name()).replace(char::is_control, "?")
             }));
         }
@@ -99,7 +103,8 @@ impl Checks {
         Self { resolver, turns, patience: CHECK_TIMEOUT }
     }
 
-    /// Looks at who sends. Gives the reply, too, if the message is not to be taken.
+    /// Runs the SPF and reverse DNS checks. Also returns the rejection reply if the message must be
+    /// refused.
     pub(crate) async fn sender(&self, claim: &Claim, client: IpAddr) -> (Findings, Option<Reply>) {
         let client = client.to_canonical();
         let checks = &claim.settings.checks;
@@ -138,14 +143,14 @@ impl Checks {
         (findings, refusal)
     }
 
-    /// Looks at the signatures of a message.
+    /// Verifies the DKIM signatures of a message.
     pub(crate) async fn signatures(
         &self,
         check: DnsCheck,
         client: IpAddr,
         message: &mut BytesMut,
     ) -> Findings {
-        // With a longer header it is refused soon.
+        // A message with a longer header is about to be rejected anyway.
         let headers = Headers::within(&message[HEADROOM_BYTES..], MAX_HEADER_BYTES);
         let signatures = headers.map(|headers| dkim::signatures(&headers)).unwrap_or_default();
         let mut look = Look::new(&*self.resolver, check.traces);
@@ -188,7 +193,7 @@ impl Checks {
         keys
     }
 
-    /// A check within its number and its time.
+    /// Runs a check within the concurrency limits and the timeout.
     async fn bounded<T>(
         &self,
         client: IpAddr,
@@ -204,7 +209,7 @@ async fn spf(look: &mut Look<'_>, claim: &Claim, client: IpAddr, max_voids: u32)
     spf::judge(Facts::new(client, &claim.greeting, &claim.sender), max_voids, look).await
 }
 
-/// RFC 8601 2.7.3.
+/// Forward-confirmed reverse DNS (RFC 8601 2.7.3).
 async fn iprev(look: &mut Look<'_>, client: IpAddr) -> Judgement {
     let names = match look.names(client).await {
         Ok(names) => names,
@@ -227,7 +232,8 @@ async fn iprev(look: &mut Look<'_>, client: IpAddr) -> Judgement {
     }
 }
 
-/// Does the arithmetic; for long messages where it keeps nobody waiting.
+/// Verifies the signatures cryptographically. Large messages are handled on a blocking thread, so
+/// that other connections are not delayed.
 async fn judge(message: &mut BytesMut, signatures: Vec<(Signature, Keys)>) -> Vec<Judgement> {
     let now = Timestamp::now();
     let judge = move |message: &[u8], signatures: &[(Signature, Keys)]| {
@@ -242,13 +248,13 @@ async fn judge(message: &mut BytesMut, signatures: Vec<(Signature, Keys)>) -> Ve
     let whole = std::mem::take(message).freeze();
     let lent = whole.clone();
     let judged = spawn_blocking(move || judge(&lent, &signatures)).await;
-    // Nobody else has it any more, so it is not copied.
+    // This is the only remaining reference, so the conversion does not copy.
     *message = BytesMut::from(whole);
     let failed = Judgement::new(Verdict::TempError, "the check ended abnormally");
     judged.unwrap_or_else(|_| vec![failed; count])
 }
 
-/// By what readers know a signature.
+/// The `Authentication-Results` properties that identify a signature.
 fn properties(signature: &Signature) -> Vec<(&'static str, String)> {
     let Signature { domain, selector, shown, .. } = signature;
     let all = [("header.d", domain), ("header.s", selector), ("header.b", shown)];
@@ -256,7 +262,7 @@ fn properties(signature: &Signature) -> Vec<(&'static str, String)> {
     known.map(|(name, value)| (name, value.clone())).collect()
 }
 
-/// Is a message refused after this verdict?
+/// Whether the check is configured to reject a message with this result.
 const fn rejects(check: DnsCheck, verdict: Verdict) -> bool {
     match verdict {
         Verdict::Fail => check.rejects_fail,
@@ -268,7 +274,7 @@ const fn rejects(check: DnsCheck, verdict: Verdict) -> bool {
     }
 }
 
-/// RFC 7208 8.4 to 8.7, RFC 7372 3.2.
+/// The rejection reply for an SPF result (RFC 7208 8.4 to 8.7, RFC 7372 3.2).
 fn spf_refusal(judgement: &Judgement, claim: &Claim, client: IpAddr) -> Reply {
     let sender = claim.sender.address();
     let domain = sender.map_or_else(|| claim.greeting.clone(), Address::domain_key);
@@ -283,7 +289,7 @@ fn spf_refusal(judgement: &Judgement, claim: &Claim, client: IpAddr) -> Reply {
     }
 }
 
-/// RFC 7372 3.3.
+/// The rejection reply for a reverse DNS result (RFC 7372 3.3).
 fn iprev_refusal(judgement: &Judgement, client: IpAddr) -> Reply {
     if judgement.verdict == Verdict::TempError {
         let text = format!("the name of {client} is not known now, try again later");

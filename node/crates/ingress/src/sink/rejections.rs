@@ -1,32 +1,33 @@
-//! Which messages the dummy service refuses, and with which words. Pure: chance is an argument.
+//! Simulated rejections: which messages the SMTP sink rejects, and with which replies. The random
+//! number is an argument, so the code is deterministic.
 
 use std::net::IpAddr;
 
 use convoy_smtp::reply::Reply;
 
-/// What a line of the file may begin with: replies that are chosen by chance.
+/// An optional line prefix in the reply file, which marks a reply that is chosen at random.
 const BY_CHANCE: &str = "random_bounce:";
-/// Most replies of a file; what is beyond is not used.
+/// Maximum number of replies read from the file. Further ones are ignored.
 const MAX_REPLIES: usize = 10_000;
 
-/// Replies for want of a file: two that last, two that pass.
+/// The default replies if no file is configured: two permanent and two transient.
 const BUILT_IN: &str = "550 5.1.1 <RCPT_USER>@<RCPT_DOMAIN>: no such user\n\
                         554 5.7.1 message looks like spam\n\
                         452 4.2.2 <RCPT_USER>@<RCPT_DOMAIN>: mailbox full\n\
                         451 4.7.1 try again later\n";
 
-/// Replies with which mail is refused.
+/// The replies with which the SMTP sink rejects mail.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusals(Vec<Refusal>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Refusal {
     code: u16,
-    /// With its enhanced code, if it has one.
+    /// The reply text, including the enhanced status code if there is one.
     text: String,
 }
 
-/// What replies repeat of a message.
+/// The details of a message that are substituted for placeholders in a reply.
 pub(super) struct Letter {
     pub(super) client: IpAddr,
     pub(super) server: String,
@@ -42,8 +43,8 @@ impl Default for Refusals {
 }
 
 impl Refusals {
-    /// Reads the text of a `dummy-smtp-blacklist`, a reply a line. Gives how many lines are none,
-    /// too; empty lines and comments do not count.
+    /// Parses the content of a `dummy-smtp-blacklist` file, which has one reply per line. Also
+    /// returns the number of invalid lines, not counting blank lines and comments.
     #[must_use]
     pub fn read(text: &str) -> (Self, usize) {
         let lines = text.lines().map(str::trim);
@@ -53,14 +54,14 @@ impl Refusals {
         (Self(replies.into_iter().take(MAX_REPLIES).collect()), odd)
     }
 
-    /// Is there none?
+    /// Whether there are no replies.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The refusal of a message, if it is one of the share of `percent`. Any `chance` is as likely as
-    /// another.
+    /// Returns a rejection reply for `percent` percent of messages. `chance` must be a uniformly
+    /// distributed random number.
     pub(super) fn of(&self, percent: u32, chance: u32, letter: &Letter) -> Option<Reply> {
         if chance % 100 >= percent || self.0.is_empty() {
             return None;
@@ -72,7 +73,8 @@ impl Refusals {
 }
 
 impl Letter {
-    /// Puts what is known into the places that files made for PowerMTA have. The others stay.
+    /// Replaces the supported placeholders of PowerMTA's file format. Other placeholders are left
+    /// as they are.
     fn fill(&self, text: &str) -> String {
         text.replace("<SENDER_IPADDRESS>", &self.client.to_string())
             .replace("<RCPT_SERVER>", &self.server)
@@ -82,7 +84,7 @@ impl Letter {
     }
 }
 
-/// `random_bounce:CODE TEXT` or `CODE TEXT`. Only 4xx and 5xx refuse anything.
+/// Parses `random_bounce:CODE TEXT` or `CODE TEXT`. Only 4xx and 5xx codes are valid.
 fn refusal(line: &str) -> Option<Refusal> {
     let line = line.strip_prefix(BY_CHANCE).unwrap_or(line);
     let (code, text) = line.split_once(' ').unwrap_or((line, "refused"));
@@ -113,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_are_read_and_filled_in() {
+    fn replies_are_parsed_and_placeholders_replaced() {
         for (line, expected) in [
             ("random_bounce:550 5.1.1 no such user", Some("550 5.1.1 no such user")),
             (
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_is_refused_with_each_of_the_replies() {
+    fn the_configured_percentage_is_rejected_using_all_replies() {
         let refusals = Refusals::default();
         for (percent, expected) in [(0, 0), (4, 40), (100, 1000)] {
             let refused = (0..1000).filter_map(|n| refusals.of(percent, n, &letter())).count();

@@ -1,6 +1,6 @@
-//! One connection: the socket, TLS, and the loop that drives the machine.
+//! An inbound SMTP connection: the socket, TLS, and the loop that drives the server state machine.
 //!
-//! Owns the buffers and the time; knows no SMTP.
+//! This module owns the buffers and timers and contains no SMTP logic.
 
 mod reload;
 mod stream;
@@ -40,50 +40,51 @@ use crate::context::{Phase, Shared, Unconfirmed};
 use crate::policy::auth::{self, FAILURE_DELAY};
 use crate::policy::sender_checks::Findings;
 
-/// A client that does not take its replies for so long is given up.
+/// The connection is closed if the client does not read its replies for this long.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a text waits for others at most. Clients wait three minutes for a write (RFC 5321 4.5.3.2.5).
+/// Maximum time that reading a message is throttled in favour of other messages. Clients wait three
+/// minutes for a write to complete (RFC 5321 4.5.3.2.5).
 const GIVE_WAY: Duration = Duration::from_secs(30);
-/// Bytes read and not taken by the machine yet.
+/// Maximum input that has been read but not yet consumed by the state machine.
 pub(crate) const MAX_BUFFERED_BYTES: usize = 32 * 1024;
-/// Bytes read at a time.
+/// Bytes requested per read.
 pub(crate) const READ_BYTES: usize = 16 * 1024;
-/// Bytes taken from the socket at a time below TLS. The library itself asks for 4 KiB, which would be
-/// several system calls for most messages, and a thousand for a long one.
+/// Size of the socket read buffer below TLS. The TLS library reads 4 KiB at a time, which would
+/// take several system calls for most messages and a thousand for a large one.
 const RECORD_BYTES: usize = 32 * 1024;
-/// Replies collected before they are sent.
+/// Buffered replies are flushed when they reach this size.
 pub(crate) const MAX_UNSENT_BYTES: usize = 16 * 1024;
-/// After the last reply, what the client still sends is read for so long and so far, so that the
-/// reply is not lost by a reset.
+/// Limits on the time and bytes spent discarding input after the last reply. The input is read so
+/// that a TCP reset does not destroy the reply.
 const LINGER: Duration = Duration::from_secs(1);
 const MAX_LINGER_BYTES: usize = 256 * 1024;
 
 const _: () = assert!(MAX_BUFFERED_BYTES > MIN_BUFFER_BYTES);
 
-/// What TLS runs over.
+/// The buffered socket below TLS.
 type Socket = BufReader<TcpStream>;
 
-/// A connection as it was accepted.
+/// A newly accepted connection.
 pub(crate) struct Accepted {
     pub(crate) stream: std::net::TcpStream,
     pub(crate) peer: SocketAddr,
     pub(crate) listener: Arc<ListenerState>,
-    /// Where the listener is what it has become since.
+    /// The listener's current state, which a reload may replace.
     pub(crate) place: Arc<ArcSwap<ListenerState>>,
     pub(crate) permit: ConnectionPermit,
 }
 
-/// Why a conversation over one stream ended.
+/// Why the session on one stream (plaintext or TLS) ended.
 enum End {
-    /// The machine has ended the session.
+    /// The state machine closed the session.
     Closed,
-    /// The client is gone.
+    /// The connection was lost.
     Lost,
-    /// The client waits for a handshake.
+    /// The client is waiting for the STARTTLS handshake.
     StartTls,
 }
 
-/// What a step of the loop gave.
+/// The outcome of one step of the connection loop.
 enum Step {
     On,
     End(End),
@@ -91,7 +92,7 @@ enum Step {
 
 struct Connection {
     shared: Arc<Shared>,
-    /// That of the configuration below.
+    /// The generation number of `config`, used to detect reloads.
     generation: u64,
     config: Arc<Config>,
     listener: Arc<ListenerState>,
@@ -105,9 +106,9 @@ struct Connection {
     input: BytesMut,
     output: BytesMut,
     lease: ByteLease,
-    /// The message whose `250` the client may not have seen.
+    /// The last stored message, while the client may not have seen its `250`.
     unconfirmed: Option<Unconfirmed>,
-    /// Of who sends the message that was begun last.
+    /// The results of the sender checks for the current message.
     findings: Findings,
     received_bytes: u64,
     sent_bytes: u64,
@@ -117,11 +118,12 @@ struct Connection {
 pub(crate) async fn serve(shared: Arc<Shared>, accepted: Accepted) {
     let Accepted { stream, peer, listener, place, mut permit } = accepted;
     let Ok(mut stream) = TcpStream::from_std(stream) else { return };
-    // Replies are short and waited for. A socket that refuses this works, only more slowly.
+    // Replies are short and the client waits for them, so disable Nagle's algorithm. If this fails
+    // the socket still works, only more slowly.
     let _ = stream.set_nodelay(true);
     let Some(ends) = ends(&mut stream, peer, &listener).await else { return };
     if ends.proxy.is_some() && !shared.has_place(&listener.settings, ends.client, &mut permit) {
-        // As good as it gets: whoever expects TLS, or reads late, sees the connection closed.
+        // Best effort: a client that expects TLS or reads late just sees the connection close.
         let _ = stream.try_write(&refusal(FULL));
         return;
     }
@@ -145,8 +147,8 @@ pub(crate) async fn serve(shared: Arc<Shared>, accepted: Accepted) {
     drop(permit);
 }
 
-/// Who is connected to what: by the socket, or by the header that a proxy sends. None when there
-/// should be a header and is none.
+/// Determines the client and server addresses, from the socket or from the PROXY header. Returns
+/// `None` if a required PROXY header is missing or invalid.
 async fn ends(stream: &mut TcpStream, peer: SocketAddr, listener: &ListenerState) -> Option<Ends> {
     let local = stream.local_addr().ok()?;
     if listener.settings.proxies.is_none() {
@@ -156,14 +158,14 @@ async fn ends(stream: &mut TcpStream, peer: SocketAddr, listener: &ListenerState
         Ok(ends) => Some(ends),
         Err(NoHeader::Nothing) => None,
         Err(reason) => {
-            warn!("closed the connection of proxy {peer} on {local}: {reason}");
+            warn!("closed the connection from proxy {peer} on {local}: {reason}");
             None
         }
     }
 }
 
-/// Has the client sent something already? Asked of the system: the runtime may not have looked at
-/// the socket since.
+/// Whether the client has already sent data. This peeks at the socket directly, because the async
+/// runtime may not have polled it yet.
 fn has_spoken(stream: &TcpStream) -> bool {
     matches!(SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]), Ok(1))
 }
@@ -171,7 +173,8 @@ fn has_spoken(stream: &TcpStream) -> bool {
 impl Connection {
     fn new(shared: Arc<Shared>, place: Arc<ArcSwap<ListenerState>>, ends: Ends) -> Self {
         let Ends { client, local, proxy: _ } = ends;
-        // Asked first: what comes between the two is followed later.
+        // Read the generation before the configuration, so that a reload between the two reads is
+        // detected later.
         let generation = shared.generation();
         let (config, listener) = (shared.config.load_full(), place.load_full());
         let setup = reload::setup(&config, &listener, client);
@@ -215,10 +218,10 @@ impl Connection {
         }
     }
 
-    /// Greets, unless the client has spoken already, and converses.
+    /// Sends the greeting, unless the client has sent data prematurely, and runs the session.
     async fn open<S: Wire>(&mut self, stream: &mut S, has_spoken: bool) -> End {
         self.input.reserve(READ_BYTES);
-        // Within TLS, what came with the handshake is known at once.
+        // With TLS, data that arrived with the handshake is readable immediately.
         match stream.read_buf(&mut self.input).now_or_never() {
             None if has_spoken => {}
             None => self.server.greet(monotonic()),
@@ -231,7 +234,7 @@ impl Connection {
         self.converse(stream).await
     }
 
-    /// Drives the machine until the session ends or the stream has to change.
+    /// Drives the state machine until the session ends or switches to TLS.
     async fn converse<S: Wire>(&mut self, stream: &mut S) -> End {
         loop {
             while let Some(action) = self.server.poll() {
@@ -259,14 +262,15 @@ impl Connection {
         }
     }
 
-    /// Keeps the lease at what the machine holds; without room, what is not complete is let go.
+    /// Resizes the memory lease to what the state machine holds. If the lease cannot grow, the
+    /// incomplete message is discarded.
     fn account(&mut self) {
         let max = self.server.settings().share_of(self.config.server.max_bytes_in_flight);
         if !self.lease.resize(self.server.held_bytes() as u64, max) {
             self.server.shed();
             self.lease.resize(self.server.held_bytes() as u64, max);
         }
-        // The client was there when it was answered, and goes on: so it has the answer.
+        // The client sent more input after the last reply, which shows that it received that reply.
         if let Some(known) = self.unconfirmed.take() {
             self.shared.confirmed(known);
         }
@@ -316,7 +320,7 @@ impl Connection {
         Step::On
     }
 
-    /// Waits for input, the deadline, or the node's stop.
+    /// Waits for input, the timeout, or a shutdown of the node.
     async fn wait<S: Wire>(&mut self, stream: &mut S) -> Step {
         self.input.reserve(READ_BYTES);
         let room = MAX_BUFFERED_BYTES - self.input.len();
@@ -324,7 +328,7 @@ impl Connection {
         let is_amid_text = self.server.is_amid_text();
         let settings = self.server.settings();
         let max = settings.share_of(self.config.server.max_bytes_in_flight);
-        // The client must not be taken for slow because it was kept waiting.
+        // Throttling must end before it makes the client exceed the data timeout.
         let patience = GIVE_WAY.min(settings.smtp_data_timeout / 2);
         let mut limited = (&mut self.input).limit(room);
         let read = async {
@@ -370,7 +374,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Ends the stream so that the last reply arrives.
+    /// Closes the stream gracefully, so that the last reply reaches the client.
     async fn finish<S: AsyncRead + AsyncWrite + Unpin>(&mut self, stream: &mut S, end: End) {
         match end {
             End::Lost | End::StartTls => {}
@@ -387,7 +391,7 @@ impl Connection {
                     }
                     io::Result::Ok(())
                 };
-                // Whether it works out is no more of interest: the session is over.
+                // The session is over, so errors no longer matter.
                 let _ = tokio::time::timeout(LINGER, farewell).await;
             }
         }
@@ -421,7 +425,8 @@ impl Connection {
         }
     }
 
-    /// The handshake. None when it fails: nothing is ever sent on that connection again.
+    /// Performs the TLS handshake. Returns `None` on failure, after which nothing may be sent on
+    /// the connection.
     async fn handshake(&self, stream: TcpStream) -> Option<(TlsStream<Socket>, Tls)> {
         let setup = self.listener.tls.as_ref()?;
         let socket = BufReader::with_capacity(RECORD_BYTES, stream);
@@ -466,7 +471,7 @@ impl Connection {
             .filter(|_| judged.in_force)
             .and_then(|der| self.config.users.get(users.user(der)?));
         if let Some(user) = user.filter(|_| self.server.settings().log_tls) {
-            info!("({}) tls:client certificate is that of user {}", self.number, user.name);
+            info!("({}) tls:client certificate belongs to user {}", self.number, user.name);
         }
         let source = self.listener.settings.source.as_deref();
         Some(Tls {

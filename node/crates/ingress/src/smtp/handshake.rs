@@ -1,4 +1,4 @@
-//! TLS handshakes with clients, within a time and a number of their own.
+//! Inbound TLS handshakes, with their own timeouts and concurrency limit.
 
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
@@ -15,22 +15,23 @@ use tokio_rustls::server::TlsStream;
 
 use crate::context::Shared;
 
-/// A handshake that takes longer is given up.
+/// Timeout for the whole handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The same from the client's hello on, when it has one of the few places.
+/// Timeout for the part of the handshake after the `ClientHello`, during which it holds one of the
+/// limited permits.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why there is no encryption.
+/// Why a TLS handshake failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{kind}: {why}")]
 pub(crate) struct Failed {
-    /// One of a few fixed texts.
+    /// The failure category, one of a few fixed strings.
     kind: &'static str,
     why: String,
 }
 
-/// Does the handshake with a client; one that fails is counted. Nothing is to be sent on such a
-/// connection again.
+/// Performs the TLS handshake with a client and counts failures. Nothing may be sent on the
+/// connection after a failure.
 pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     shared: &Shared,
     config: &Arc<ServerConfig>,
@@ -38,7 +39,8 @@ pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     socket: S,
 ) -> Result<TlsStream<S>, Failed> {
     let attempt = async {
-        // Whoever says nothing costs nothing: places are for those who make this side work.
+        // Take a permit only after the `ClientHello` arrives: an idle client costs no CPU and must
+        // not hold one.
         let hello = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
         let rest = hello.into_stream(Arc::clone(config));
         let finished = async { timeout(FINISH_TIMEOUT, rest).await };

@@ -1,7 +1,7 @@
-//! One listening socket: an actor that accepts and hands connections to the arbiters.
+//! A listener: an actor that accepts connections on one socket and hands them to the arbiters.
 //!
-//! Owns the accepting side of the socket and whose turn it is. Takes [`Stop`] and
-//! [`Reconfigured`]; sends nothing: each connection is a task of its own.
+//! It owns the accept loop and the round-robin choice of arbiter. It handles [`Stop`] and sends no
+//! messages; each connection runs as its own task.
 
 use std::net::{SocketAddr, TcpListener as StdListener};
 use std::sync::Arc;
@@ -25,25 +25,25 @@ use crate::admission::ConnectionPermit;
 use crate::context::Shared;
 use crate::http;
 
-/// Connections that the system holds until they are accepted.
+/// The listen backlog: connections that the kernel queues until they are accepted.
 const BACKLOG: i32 = 1024;
-/// There is no place for a client.
+/// The reply text when no connection slot is free.
 pub(crate) const FULL: &str = "too many connections, try again later";
-/// Pause after accepting failed, for instance for want of file descriptors.
+/// Pause after a failed accept, for example when file descriptors run out.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How often it is looked whether a place is free that a client waits for.
+/// How often to check for a free connection slot while a client is waiting.
 pub(crate) const SLOT_STEP: Duration = Duration::from_millis(10);
 
-/// A protocol for submitting mail.
+/// The protocol that a listener serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Speech {
     Smtp,
-    /// Within TLS from the start.
+    /// HTTP, always over implicit TLS.
     Http,
 }
 
 impl Speech {
-    /// As certificates are listed under it.
+    /// The protocol's label in certificate listings.
     pub(crate) const fn word(self) -> &'static str {
         match self {
             Self::Smtp => "smtp",
@@ -52,16 +52,16 @@ impl Speech {
     }
 }
 
-/// What a listener is configured to be. A reload replaces it as a whole; connections follow from one
-/// message to the next.
+/// A listener's configuration. A reload replaces it as a whole, and open connections switch to it
+/// between messages.
 pub(crate) struct ListenerState {
-    /// What its clients speak.
+    /// The protocol that the listener serves.
     pub(crate) speech: Speech,
     pub(crate) settings: SmtpListener,
     pub(crate) tls: Option<Arc<Acceptance>>,
 }
 
-/// Opens a listening socket. IPv4 and IPv6 stay apart, so that `0.0.0.0` and `[::]` can both be
+/// Opens a listening socket. IPv6 sockets are IPv6-only, so that `0.0.0.0` and `[::]` can both be
 /// configured with the same port.
 pub fn bind(address: SocketAddr) -> std::io::Result<StdListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
@@ -75,7 +75,8 @@ pub fn bind(address: SocketAddr) -> std::io::Result<StdListener> {
     Ok(socket.into())
 }
 
-/// The actor. It can be made again from the same arguments: the socket is shared with its maker.
+/// The listener actor. It shares the socket with its creator, so it can be restarted from the same
+/// arguments.
 pub(crate) struct Listener {
     socket: Arc<StdListener>,
     state: Arc<ArcSwap<ListenerState>>,
@@ -103,7 +104,7 @@ impl Actor for Listener {
         let socket = match socket {
             Ok(socket) => socket,
             Err(error) => {
-                warn!("a listening socket cannot be used: {error}");
+                warn!("cannot use a listening socket: {error}");
                 return context.stop();
             }
         };
@@ -117,7 +118,7 @@ impl Actor for Listener {
     }
 }
 
-/// Accept no more.
+/// The message that makes a listener stop accepting connections.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Stop;
@@ -152,7 +153,7 @@ impl Acceptor {
                     }
                 }
                 Err(error) => {
-                    warn!("accepting a connection failed: {error}");
+                    warn!("cannot accept a connection: {error}");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -172,19 +173,20 @@ impl Acceptor {
             };
         };
         if !self.arbiters[turn].spawn_fn(serve) {
-            warn!("a thread for connections has ended; a connection was dropped");
+            warn!("a connection thread has exited, dropped a connection");
         }
     }
 
-    /// A place for a client, and what the listener is as it gets it; none for a client that was turned
-    /// away. Where one waits for its place, those behind it do, too: nobody else is accepted meanwhile.
+    /// Acquires a connection permit and returns it with the listener's state at that moment, or
+    /// `None` if the client was refused. While one client waits for a slot, no further connections
+    /// are accepted.
     async fn admitted(
         &self,
         stream: &std::net::TcpStream,
         peer: SocketAddr,
     ) -> Option<(Arc<ListenerState>, ConnectionPermit)> {
         loop {
-            // Anew each time: a reload may come while the client waits.
+            // Load the state on each attempt, because a reload may happen while the client waits.
             let listener = self.state.load_full();
             let settings = &listener.settings;
             if !self.is_welcome(settings, stream, peer) {
@@ -201,7 +203,8 @@ impl Acceptor {
                 continue;
             }
             let permit = permit.and_then(|mut permit| {
-                // Whom a proxy speaks for is known later.
+                // Behind a proxy, the client address is not known until the PROXY header has been
+                // read.
                 let is_known = settings.proxies.is_none();
                 let client = peer.ip().to_canonical();
                 let has_place = !is_known || self.shared.has_place(settings, client, &mut permit);
@@ -214,7 +217,8 @@ impl Acceptor {
         }
     }
 
-    /// Is anybody from there served now, if there is a place? Who is not has been told.
+    /// Whether connections from this peer are allowed now, regardless of free slots. If not, the
+    /// connection is refused here.
     fn is_welcome(
         &self,
         settings: &SmtpListener,
@@ -222,7 +226,7 @@ impl Acceptor {
         peer: SocketAddr,
     ) -> bool {
         if settings.proxies.as_ref().is_some_and(|proxies| !proxies.hold(peer.ip())) {
-            info!("refused {peer} on {}: it is no proxy-trusted-source", settings.address);
+            info!("refused {peer} on {}: not a proxy-trusted-source", settings.address);
             return false;
         }
         if self.shared.declines() {
@@ -232,7 +236,8 @@ impl Acceptor {
         true
     }
 
-    /// A place, if one is free. Somebody who `waits` for it is not refused, and not counted so.
+    /// Acquires a permit if a slot is free. If the client `waits` for a slot, a failed attempt is
+    /// not counted as a refused connection.
     fn slot(&self, waits: bool) -> Option<ConnectionPermit> {
         let total_max = self.shared.config.load().server.total_max_smtp_in;
         let is_full = || self.shared.counters.figures().connections >= u64::from(total_max);
@@ -243,22 +248,23 @@ impl Acceptor {
     }
 }
 
-/// Says why, in clear only: a client that expects TLS understands nothing else.
+/// Sends the refusal on plaintext listeners only, since a client that expects TLS could not read
+/// it.
 fn turn_away(settings: &SmtpListener, stream: &std::net::TcpStream, why: &'static str) {
     if !settings.immediate_tls {
         refuse(stream, why);
     }
 }
 
-/// The only line that a client gets who is not served.
+/// The `421` reply sent instead of the greeting to a refused client.
 pub(crate) fn refusal(why: &'static str) -> bytes::BytesMut {
     let mut line = bytes::BytesMut::new();
     Reply::new(421, 3, 2, why).write(&mut line);
     line
 }
 
-/// Says that there is no place. The buffer of a new socket takes the line at once; if it does not,
-/// the client sees the connection closed, which says the same.
+/// Sends a `421` refusal and shuts the socket down. The send buffer of a new socket accepts the
+/// line at once; if it does not, the client sees the connection close, which has the same meaning.
 pub(crate) fn refuse(mut stream: &std::net::TcpStream, why: &'static str) {
     let _ = std::io::Write::write(&mut stream, &refusal(why));
     let _ = stream.shutdown(std::net::Shutdown::Write);

@@ -1,9 +1,8 @@
-//! The messages of a mail merge are made and stored, a few at a time.
+//! Mail merge submission: builds and stores the messages of a merge in small groups.
 //!
-//! A merge is answered once, for all its messages. What can be refused for good is looked for in
-//! all of them before the first is stored. When something fails later, or the answer is lost, the
-//! client repeats the merge: the messages have the same ids then, by which the queue knows those
-//! that it has.
+//! A merge gets one reply for all its messages, so every message is checked for permanent errors
+//! before the first is stored. If storing fails later or the reply is lost, the client retries the
+//! merge. The messages then get the same ids, which lets the queue skip those that it already has.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -25,12 +24,12 @@ use crate::policy::sender_checks::Findings;
 use crate::submission::dedup::{Fate, Fingerprint, Token};
 use crate::submission::{Entrance, Passage, Reception};
 
-/// Messages in memory at a time, and their bytes; one that is longer is alone.
+/// Maximum number and total size of messages built at a time. A larger message is processed alone.
 const AT_ONCE: usize = 128;
 const AT_ONCE_BYTES: u64 = 8 * 1024 * 1024;
 
 impl Shared {
-    /// Stores a message for each recipient. `text` stands for what they are made of.
+    /// Stores one message per recipient. `text` is the memory lease of the template.
     pub(crate) async fn submit_merge(
         &self,
         config: &Config,
@@ -68,12 +67,13 @@ impl Shared {
             merge.first = token.id;
         }
         let id = merge.first;
-        // From here on a client that comes again, to whichever node, continues this merge.
+        // From here on, a client that retries on any node resumes this merge.
         self.leave(fingerprint, Token { id, fate: Fate::Stored });
         if let Err(reply) = merge.store(&letters, &mut Progress::default()).await {
             return Submitted::Refused(reply);
         }
-        // Forgotten meanwhile: the client came again elsewhere and has its answer from there.
+        // The entry is gone if the client has meanwhile retried on another node and got its reply
+        // there.
         let is_known = self.tokens.settle(&fingerprint, id, Some(Fate::Stored));
         let is_named = merge.is_named();
         let unconfirmed = Unconfirmed { fingerprint, id, repeated: true, is_named };
@@ -81,8 +81,9 @@ impl Shared {
         Submitted::Stored { id, unconfirmed }
     }
 
-    /// Stores the messages that a file is for its recipients, but for those that `progress` names.
-    /// Others that are there already, under ids that count on from `first`, stay as they are.
+    /// Stores the per-recipient messages of a pickup file, except for those that `progress` marks
+    /// as stored. Ids are consecutive from `first`; a message whose id the queue already has is not
+    /// stored again.
     pub(crate) async fn submit_file(
         &self,
         config: &Config,
@@ -117,25 +118,25 @@ impl Shared {
     }
 }
 
-/// Why the messages of a file are not all stored.
+/// Why not all messages of a pickup file were stored.
 #[derive(Debug)]
 pub(crate) enum Unstored {
-    /// They will never be.
+    /// The file was rejected permanently.
     Refused(Reply),
-    /// Some may be.
+    /// Storing failed and can be retried. Some messages may have been stored.
     Failed(Reply),
 }
 
-/// Which messages of a merge are certainly stored, by their numbers.
+/// The indexes of the messages of a merge that are known to be stored.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// All before this one.
+    /// All messages before this index are stored.
     from: usize,
-    /// Some behind them.
+    /// Indexes of further stored messages, at or after `from`.
     others: Vec<usize>,
 }
 
-/// A merge on its way into the queue.
+/// A merge that is being stored in the queue.
 struct Merge<'a> {
     shared: &'a Shared,
     config: &'a Config,
@@ -143,25 +144,25 @@ struct Merge<'a> {
     client: IpAddr,
     local: IpAddr,
     batch: &'a Batch,
-    /// The room that the batch takes.
+    /// The memory lease held for the batch.
     text: &'a ByteLease,
     findings: Option<&'a Findings>,
     terms: Terms,
-    /// The id of the first message. The others count on from it.
+    /// The id of the first message. The other ids follow consecutively.
     first: MessageId,
     at: Timestamp,
 }
 
-/// The messages of a merge: one for each recipient, and then their copies for others.
+/// The messages that a merge expands to: one per recipient, followed by their `bcc` copies.
 #[derive(Default)]
 struct Letters {
     sizes: Vec<u64>,
-    /// The recipients whose messages are copied.
+    /// Indexes of the recipients whose messages get a separate `bcc` copy.
     copies: Vec<usize>,
 }
 
 impl Merge<'_> {
-    /// Looks whether every message can be taken.
+    /// Checks that every message is acceptable, and computes their sizes.
     async fn check(&self) -> Result<Letters, Reply> {
         let most = self.room_bytes();
         let most = self.batch.settings.max_message_size_bytes.map_or(most, |own| own.min(most));
@@ -178,7 +179,7 @@ impl Merge<'_> {
             if reception.is_copied_apart(header) {
                 letters.copies.push(number);
             }
-            // Texts may be long, and other connections wait for this thread.
+            // Messages may be large, so let other connections on this thread run.
             tokio::task::yield_now().await;
         }
         let copied: Vec<u64> = letters.copies.iter().map(|copy| letters.sizes[*copy]).collect();
@@ -186,13 +187,13 @@ impl Merge<'_> {
         Ok(letters)
     }
 
-    /// Does the text have a `Message-ID`?
+    /// Whether the template has a `Message-ID`.
     fn is_named(&self) -> bool {
         let header = self.batch.header(&self.batch.recipients[0], &self.terms);
         Headers::first(&header.body[HEADROOM_BYTES..], "message-id").is_some()
     }
 
-    /// Stores what is missing, and notes what is stored.
+    /// Stores the messages that are still missing, and records them in `progress`.
     async fn store(&self, letters: &Letters, progress: &mut Progress) -> Result<(), Reply> {
         let sizes = &letters.sizes;
         while progress.from < sizes.len() {
@@ -201,7 +202,7 @@ impl Merge<'_> {
             missing.retain(|number| !progress.others.contains(number));
             let group = missing.into_iter().map(|number| self.store_one(number, letters));
             let mut failure = None;
-            // All are waited for: some may be stored although others are not.
+            // Wait for all results, because some messages may be stored even if others fail.
             for stored in join_all(group).await {
                 match stored {
                     Ok(number) => progress.others.push(number),
@@ -211,7 +212,7 @@ impl Merge<'_> {
             if let Some(reply) = failure {
                 let (id, all) = (self.first, sizes.len());
                 let stored = progress.from + progress.others.len();
-                warn!("merge {id} is unfinished: {stored} of {all} messages are certainly stored");
+                warn!("merge {id} is incomplete: {stored} of {all} messages are known to be stored");
                 return Err(reply);
             }
             progress.from = end;
@@ -220,11 +221,12 @@ impl Merge<'_> {
         Ok(())
     }
 
-    /// Stores a message; gives its number.
+    /// Stores one message and returns its index.
     async fn store_one(&self, number: usize, letters: &Letters) -> Result<usize, Reply> {
         let (shared, size_bytes) = (self.shared, letters.sizes[number]);
         let mut lease = shared.admission.lease();
-        // Else a long text would be in the way of the messages that are made of it.
+        // Exclude the template from the limit, or a large template would block the messages built
+        // from it.
         let most = self.room_bytes().saturating_add(self.text.held_bytes());
         let has_room = lease.resize(size_bytes, most);
         if !has_room || shared.inbox.pressure() != Pressure::Normal {
@@ -261,14 +263,15 @@ impl Merge<'_> {
             client: self.client,
             local: self.local,
             findings: self.findings,
-            // The time in it stays the same, and with it the partition that knows the message.
+            // The timestamp in the id stays the same, and therefore so does the partition that
+            // deduplicates the message.
             id: MessageId::new(self.first.time(), self.first.0.wrapping_add(number as u128)),
             at: self.at,
         }
     }
 }
 
-/// How many messages are made together: at least one.
+/// How many messages to build in the next group. Always at least one.
 fn group_len(sizes: &[u64]) -> usize {
     let mut sum = 0_u64;
     let fits = sizes.iter().take(AT_ONCE).take_while(|size| {
@@ -287,7 +290,7 @@ mod tests {
         assert_eq!(group_len(&[1; 1000]), AT_ONCE);
         assert_eq!(group_len(&[1; 3]), 3);
         assert_eq!(group_len(&[AT_ONCE_BYTES / 2, AT_ONCE_BYTES / 2, 1]), 2);
-        assert_eq!(group_len(&[u64::MAX, 1]), 1, "a long message is alone");
+        assert_eq!(group_len(&[u64::MAX, 1]), 1, "a large message gets its own group");
         assert_eq!(group_len(&[1, u64::MAX]), 1);
     }
 }

@@ -1,8 +1,8 @@
-//! Connections that a load balancer hands on: who is behind them is in a header of the PROXY
-//! protocol, which comes before every byte of SMTP and of TLS.
+//! The PROXY protocol on inbound connections: a load balancer sends the real client address in a
+//! header that precedes all SMTP and TLS data.
 //!
-//! Owns the stream only until the header is read, and takes no byte behind it. Whether the peer
-//! is trusted to send one has been decided before.
+//! This module reads exactly the header and no byte beyond it. The caller has already checked that
+//! the peer is a trusted proxy.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -11,50 +11,50 @@ use convoy_smtp::proxy::{Fault, Fed, Header, Reader};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-/// A proxy sends its header at once; one that does not is given up.
+/// Timeout for the PROXY header, which a proxy sends immediately.
 pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Bytes looked at in one go.
+/// Bytes peeked at a time.
 const PIECE_BYTES: usize = 512;
 
-/// Both ends of a connection, as settings, limits, records and logs know them.
+/// The endpoints of a connection, as used for source settings, limits, accounting records and logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ends {
-    /// The client.
+    /// The client's address.
     pub(crate) client: IpAddr,
-    /// What the client connected to.
+    /// The address that the client connected to.
     pub(crate) local: SocketAddr,
-    /// The proxy that named them; none when the client itself is at the socket.
+    /// The proxy that reported these addresses, or `None` for a direct connection.
     pub(crate) proxy: Option<IpAddr>,
 }
 
-/// Why a connection that should begin with a header is not served.
+/// Why a required PROXY header could not be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoHeader {
-    /// It ended without a byte, as checks of health by load balancers do.
-    #[error("it sent nothing")]
+    /// The peer closed the connection without sending anything, as load balancer health checks do.
+    #[error("no data received")]
     Nothing,
-    /// It ended within the header.
-    #[error("it ended within its PROXY header")]
+    /// The peer closed the connection in the middle of the header.
+    #[error("truncated PROXY header")]
     Cut,
-    /// Something else came.
+    /// The data is not a valid PROXY header.
     #[error(transparent)]
     Fault(#[from] Fault),
-    /// It took too long.
-    #[error("it sent no PROXY header in time")]
+    /// The header did not arrive in time.
+    #[error("timed out waiting for the PROXY header")]
     Late,
-    /// The connection is lost.
+    /// Reading from the connection failed.
     #[error(transparent)]
     Lost(#[from] std::io::Error),
 }
 
 impl Ends {
-    /// What the socket says.
+    /// The endpoints of a direct connection, taken from the socket.
     pub(crate) fn of_socket(peer: SocketAddr, local: SocketAddr) -> Self {
         Self { client: peer.ip().to_canonical(), local, proxy: None }
     }
 
-    /// What the header says that begins the stream; what the socket says where it names nobody.
-    /// The stream goes on behind the header.
+    /// Reads the PROXY header and returns its endpoints, or those of the socket if the header has
+    /// no addresses. The stream is left just after the header.
     pub(crate) async fn of_header(
         stream: &mut TcpStream,
         peer: SocketAddr,
@@ -72,7 +72,8 @@ impl Ends {
     }
 }
 
-/// Shows each piece to the reader before it is taken, so that no byte behind the header is.
+/// Reads the header. Each piece is peeked and parsed before it is consumed, so that no byte after
+/// the header is consumed.
 async fn read(stream: &mut TcpStream) -> Result<Header, NoHeader> {
     let mut reader = Reader::default();
     let mut piece = [0; PIECE_BYTES];
@@ -115,7 +116,7 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(20);
 
     #[tokio::test]
-    async fn what_follows_the_header_stays_in_the_stream() {
+    async fn data_after_the_header_stays_in_the_stream() {
         let line = b"PROXY TCP6 ::ffff:192.0.2.7 2001:db8::1 1 25\r\nEHLO x\r\n";
         let (mut client, mut server) = pair().await;
         client.write_all(line).await.unwrap();
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_header_longer_than_a_piece_is_read_to_its_end() {
+    async fn a_header_longer_than_the_peek_buffer_is_read_completely() {
         let mut header = b"\r\n\r\n\0\r\nQUIT\n\x20\x00\x08\x00".to_vec();
         header.extend_from_slice(&[0; 0x0800]);
         let (mut client, mut server) = pair().await;
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_a_header_the_reason_is_told() {
+    async fn a_missing_header_is_reported_with_its_cause() {
         let (client, mut server) = pair().await;
         let late = ends(&mut server, Duration::from_millis(5)).await;
         assert!(matches!(late, Err(NoHeader::Late)), "{late:?}");

@@ -1,4 +1,4 @@
-//! Recipients whose mail somebody else gets (`alias`).
+//! Alias expansion (`alias`): replaces recipients with the addresses that receive their mail.
 
 use std::collections::HashSet;
 
@@ -6,8 +6,8 @@ use convoy_config::settings::Config;
 use convoy_message::address::Address;
 use convoy_smtp::command::RcptTo;
 
-/// Puts those into a message's recipients to whom the others' mail is forwarded. Nobody gets it twice for
-/// that. Whom the sender named is remembered for notices (RFC 3461 5.2.1).
+/// Replaces aliased recipients with their targets, without creating duplicates. The original
+/// recipient is kept as `ORCPT` for DSNs (RFC 3461 5.2.1).
 pub(crate) fn forward(config: &Config, recipients: &mut Vec<RcptTo>) {
     if !config.forwards() {
         return;
@@ -28,10 +28,10 @@ pub(crate) fn forward(config: &Config, recipients: &mut Vec<RcptTo>) {
     }
 }
 
-/// Who gets the mail for an address; nobody else where there is none.
+/// The alias targets of an address. Empty if it is not an alias.
 fn targets(config: &Config, address: &Address) -> Vec<Address> {
     let targets = config.forwarded(address.local(), &address.domain_key());
-    // Configurations are checked: they are addresses.
+    // Configuration validation ensures that the targets are valid addresses.
     targets.iter().filter_map(|target| Address::parse(target).ok()).collect()
 }
 
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mail_goes_once_to_whom_it_is_forwarded() {
+    fn aliases_expand_without_duplicates() {
         let config = "host-name mx.example\nhost-name example.com\n\
             alias Info@example.com office@example.net\nalias sales@example.com office@example.net\n\
             alias office@example.net nobody@example.net\nalias root admin@example.org\n\

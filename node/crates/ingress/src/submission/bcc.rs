@@ -1,7 +1,8 @@
-//! Who gets a copy of each message (`bcc`), and as which message.
+//! Blind copies (`bcc`): sends a copy of each message to a configured address.
 //!
-//! Mostly they are one more recipient. Where the return path names the recipient, the copy is a message
-//! of its own with the sender as the client gave it: its bounce must not count for the recipient.
+//! Usually the address is simply added as another recipient. With VERP, the copy is a separate
+//! message that has the original envelope sender, so that its bounce is not attributed to the
+//! recipient.
 
 use convoy_message::Notify;
 use convoy_message::address::{Address, ReversePath};
@@ -11,25 +12,25 @@ use convoy_smtp::server::Incoming;
 use super::Reception;
 use super::alias::forward;
 
-/// Those whom the client named, as far as they get this message.
+/// The client's recipients for this message. Empty if the message is a separate `bcc` copy.
 pub(super) fn named(incoming: &Incoming) -> &[RcptTo] {
     if incoming.choices.is_copy { &[] } else { &incoming.recipients }
 }
 
-/// The sender that this message goes out with.
+/// The envelope sender of this message. A separate `bcc` copy uses the sender without VERP.
 pub(super) fn sender(incoming: &Incoming) -> &ReversePath {
     let plain = incoming.choices.sender.as_ref().filter(|_| incoming.choices.is_copy);
     plain.unwrap_or(&incoming.mail.path)
 }
 
-/// Who gets a copy by this message.
+/// The `bcc` recipient to add to this message, if any.
 pub(super) fn reader(incoming: &Incoming) -> Option<RcptTo> {
     let is_apart = incoming.choices.sender.is_some() && !incoming.choices.is_copy;
     copied_to(incoming).filter(|_| !is_apart)
 }
 
 impl Reception<'_> {
-    /// Does somebody get a copy of this message as one of its own?
+    /// Whether the `bcc` copy of this message must be a separate message.
     pub(crate) fn is_copied_apart(&self, mut incoming: Incoming) -> bool {
         if incoming.choices.sender.is_none() || incoming.settings.bcc.is_none() {
             return false;
@@ -40,8 +41,7 @@ impl Reception<'_> {
     }
 }
 
-/// The address of `bcc`, if that is nobody who gets the message anyway. The sender hears nothing of what
-/// becomes of the copy.
+/// The `bcc` address, unless it is already a recipient. No DSN is sent for the copy.
 fn copied_to(incoming: &Incoming) -> Option<RcptTo> {
     let to = Address::parse(incoming.settings.bcc.as_ref()?).ok()?;
     let mailbox = to.mailbox();

@@ -1,8 +1,9 @@
-//! Messages that were stored, or may be, while the client cannot know it (RFC 1047).
+//! Deduplication of submissions whose reply may have been lost (RFC 1047).
 //!
-//! When the answer to a message was lost, a sound client sends it again. Here it is remembered for
-//! a while, so that the second time is answered without a second copy. A message whose answer
-//! arrived is not remembered: sent again on purpose, it is two messages.
+//! A client that does not get the reply to a message sends it again. Such submissions are
+//! remembered for a while, so that the retry is acknowledged without storing a second copy. A
+//! message whose reply reached the client is not remembered, so deliberately sending it again
+//! creates a second message.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
@@ -16,44 +17,44 @@ use convoy_smtp::server::{HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
-/// How long a message is remembered. The queue has to know its id for longer.
+/// How long a submission is remembered. The queue must remember message ids for longer than this.
 const LIFETIME: Duration = Duration::from_secs(600);
-/// Messages remembered; the oldest goes first.
+/// Maximum number of entries. The oldest is evicted first.
 const MAX_TOKENS: usize = 10_000;
 
-/// What other nodes hear of a submission, and tell of theirs.
+/// A deduplication update about one submission, exchanged between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Told {
-    /// SHA-256 over what makes two submissions the same.
+    /// SHA-256 of the properties that identify a submission.
     pub fingerprint: [u8; 32],
-    /// Its message.
+    /// The id of the submission's message.
     pub id: MessageId,
-    /// What is known of it.
+    /// Whether to remember or forget the submission.
     pub fate: ToldFate,
 }
 
-/// What a node tells of a submission.
+/// The status of a submission in a deduplication update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ToldFate {
-    /// Stored, and the client may not know it.
+    /// The message is stored, but the client may not have received the reply.
     Stored,
-    /// It may not be stored, or the client knows that it is.
+    /// Forget the submission: it may not be stored, or the client has received the reply.
     Forgotten,
 }
 
-/// The other nodes of a cluster, where a client may come again.
+/// The other nodes of the cluster, on any of which a client may retry a submission.
 pub trait Others: Send + Sync + 'static {
-    /// Lets them know. Does not wait, and may be lost.
+    /// Sends an update to the other nodes. Does not wait, and the update may be lost.
     fn tell(&self, told: Told);
 }
 
-/// What makes two submissions the same: client, envelope, size and text.
+/// Identifies a submission by its client address, envelope, size and content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Fingerprint([u8; 32]);
 
 impl Fingerprint {
-    /// What other nodes are told of this submission. What is not certain they could not settle if
-    /// this node died: for them it is one that was never made.
+    /// Builds the update for other nodes. A pending or unknown outcome is reported as forgotten,
+    /// because they could not resolve it if this node failed.
     pub(crate) const fn told(&self, id: MessageId, fate: Option<Fate>) -> Told {
         let fate = match fate {
             Some(Fate::Stored) => ToldFate::Stored,
@@ -62,8 +63,8 @@ impl Fingerprint {
         Told { fingerprint: self.0, id, fate }
     }
 
-    /// That of a message, and whether it has a `Message-ID`. Without one nothing tells a repetition from
-    /// a second message, unless the client was told to repeat it.
+    /// Returns the fingerprint of a message, and whether it has a `Message-ID`. Without one, a
+    /// retry cannot be distinguished from a new message, unless the client was asked to retry.
     pub(crate) fn of(client: IpAddr, incoming: &Incoming) -> (Self, bool) {
         let text = &incoming.body[HEADROOM_BYTES..];
         let start = &text[..text.len().min(MAX_HEADER_BYTES)];
@@ -84,8 +85,8 @@ impl Fingerprint {
 }
 
 impl Fingerprint {
-    /// That of a merge: all its recipients with their variables, and its parts. One without
-    /// `Message-ID` is remembered only while its client certainly has no answer.
+    /// The fingerprint of a merge, covering its parts and all recipients with their variables. A
+    /// merge without a `Message-ID` is remembered only while its client certainly has no reply.
     pub(crate) fn of_merge(client: IpAddr, batch: &Batch) -> Self {
         let mut hash = Sha256::new();
         add_to(&mut hash, b"merge");
@@ -98,7 +99,7 @@ impl Fingerprint {
                 add(name.as_bytes());
                 add(value.as_bytes());
             }
-            // Where the next recipient begins.
+            // An empty field separates the recipients.
             add(b"");
         }
         for (number, part) in &batch.parts {
@@ -117,20 +118,21 @@ fn add_address(hash: &mut Sha256, client: IpAddr) {
     }
 }
 
-/// With its length, so that no two lists of parts look the same.
+/// Hashes a field with a length prefix, so that different field lists cannot produce the same
+/// input.
 fn add_to(hash: &mut Sha256, part: &[u8]) {
     hash.update((part.len() as u64).to_be_bytes());
     hash.update(part);
 }
 
-/// What is known about a submission whose answer did not arrive.
+/// The commit state of a submission whose reply did not reach the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// Its commit is still awaited.
+    /// The commit is still in progress.
     Pending,
-    /// Stored on a majority.
+    /// The message is stored on a quorum.
     Stored,
-    /// It may have been stored; repeating it under its id settles that.
+    /// The message may have been stored. Resubmitting it under the same id resolves this safely.
     Unknown,
 }
 
@@ -141,7 +143,7 @@ pub(crate) struct Token {
     pub(crate) fate: Fate,
 }
 
-/// The submissions that are remembered.
+/// The cache of remembered submissions.
 #[derive(Default)]
 pub(crate) struct Tokens {
     inner: Mutex<Inner>,
@@ -150,7 +152,7 @@ pub(crate) struct Tokens {
 #[derive(Default)]
 struct Inner {
     tokens: HashMap<Fingerprint, (Instant, Token)>,
-    /// By age; those taken or replaced since are passed over.
+    /// Entries in insertion order, for expiry. Those removed or replaced since are skipped.
     ages: VecDeque<(Instant, Fingerprint)>,
 }
 
@@ -163,8 +165,7 @@ impl Tokens {
         inner.ages.push_back((now, fingerprint));
     }
 
-    /// The submission with this fingerprint, if it is remembered. It is forgotten by this, unless
-    /// it is pending.
+    /// Looks up the submission with this fingerprint, and removes it unless it is pending.
     pub(crate) fn take(&self, now: Instant, fingerprint: &Fingerprint) -> Option<Token> {
         let mut inner = self.inner.lock();
         inner.forget_old(now);
@@ -175,8 +176,8 @@ impl Tokens {
         Some(token)
     }
 
-    /// The fate of a pending submission became known; `None` says that it was not stored. False
-    /// when it is not remembered.
+    /// Updates the commit state of a submission; `None` removes the entry. Returns false if there
+    /// is no entry with this fingerprint and id.
     pub(crate) fn settle(
         &self,
         fingerprint: &Fingerprint,
@@ -197,7 +198,7 @@ impl Tokens {
         true
     }
 
-    /// Takes what another node tells.
+    /// Applies an update from another node.
     pub(crate) fn hear(&self, now: Instant, told: Told) {
         let (fingerprint, id) = (Fingerprint(told.fingerprint), told.id);
         match told.fate {
@@ -210,7 +211,7 @@ impl Tokens {
 }
 
 impl Inner {
-    /// Drops what is too old, and the oldest while there is no room for one more.
+    /// Evicts expired entries, then the oldest entries until there is space for one more.
     fn forget_old(&mut self, now: Instant) {
         while let Some((left_at, fingerprint)) = self.ages.front().copied() {
             let expired = now.saturating_duration_since(left_at) >= LIFETIME;
@@ -242,7 +243,7 @@ mod tests {
     const PENDING: Token = Token { id: MessageId(8), fate: Fate::Pending };
 
     #[test]
-    fn what_another_node_tells_is_recognised_here() {
+    fn updates_from_other_nodes_are_applied() {
         let (tokens, now) = (Tokens::default(), monotonic());
         let stored = |n| print(n).told(PENDING.id, Some(Fate::Stored));
         tokens.hear(now, stored(1));
@@ -250,8 +251,9 @@ mod tests {
         assert_eq!(taken, Some(Token { id: PENDING.id, fate: Fate::Stored }));
         tokens.hear(now, stored(2));
         tokens.hear(now, print(2).told(MessageId(99), None));
-        assert!(tokens.take(now, &print(2)).is_some(), "another message was forgotten");
-        // What is forgotten, and what nobody but the other node could settle.
+        assert!(tokens.take(now, &print(2)).is_some(), "an update for a different id removed the entry");
+        // A forgotten submission is removed, and so is one whose outcome only the other node could
+        // resolve.
         for (n, fate) in [(3, None), (4, Some(Fate::Pending)), (5, Some(Fate::Unknown))] {
             tokens.hear(now, stored(n));
             tokens.hear(now, print(n).told(PENDING.id, fate));
@@ -260,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_good_once_and_for_ten_minutes() {
+    fn an_entry_is_used_once_and_expires_after_ten_minutes() {
         let (tokens, start) = (Tokens::default(), monotonic());
         tokens.leave(start, print(1), STORED);
         assert_eq!(tokens.take(start, &print(2)), None);
@@ -272,20 +274,20 @@ mod tests {
     }
 
     #[test]
-    fn the_queue_knows_what_may_still_be_repeated_under_its_id() {
-        // One was stored long before it is left here: the answer was waited for. So it may be when it is
-        // repeated.
+    fn the_queue_remembers_ids_longer_than_the_cache() {
+        // A message may be stored well before its entry is recorded, while the commit reply is
+        // awaited. The retry may be delayed in the same way.
         let waits = Duration::from_secs(2 * 20);
         assert!(convoy_state::model::REMEMBERED > LIFETIME + waits);
     }
 
     #[test]
-    fn a_pending_submission_stays_until_it_is_settled() {
+    fn a_pending_entry_stays_until_it_is_resolved() {
         let (tokens, now) = (Tokens::default(), monotonic());
         tokens.leave(now, print(1), PENDING);
         assert_eq!(tokens.take(now, &print(1)), Some(PENDING));
         tokens.settle(&print(1), MessageId(9), None);
-        assert_eq!(tokens.take(now, &print(1)), Some(PENDING), "another message settles nothing");
+        assert_eq!(tokens.take(now, &print(1)), Some(PENDING), "a different id must not resolve the entry");
         tokens.settle(&print(1), PENDING.id, Some(Fate::Stored));
         assert_eq!(tokens.take(now, &print(1)).map(|t| t.fate), Some(Fate::Stored));
 
@@ -295,13 +297,13 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_make_room() {
+    fn the_oldest_entries_are_evicted_when_full() {
         let (tokens, now) = (Tokens::default(), monotonic());
         for n in 0..=u32::try_from(MAX_TOKENS).unwrap() {
             tokens.leave(now, print(n), STORED);
         }
         assert_eq!(tokens.take(now, &print(0)), None);
-        assert_eq!(tokens.take(now, &print(1)), None, "there is room for one more at any time");
+        assert_eq!(tokens.take(now, &print(1)), None, "space for one more entry is always kept");
         assert_eq!(tokens.take(now, &print(2)), Some(STORED));
     }
 }

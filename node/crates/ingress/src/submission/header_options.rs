@@ -1,16 +1,17 @@
-//! What a message's own header asks for: encryption and signatures.
+//! Per-message TLS and DKIM options taken from header fields.
 
 use convoy_config::settings::SourceSettings;
 use convoy_message::headers::Headers;
 use convoy_message::{DkimWishes, KeyText, RequireTls};
 
-/// Characters of `x-dkim-options:` that are read.
+/// Maximum characters of `x-dkim-options:` that are parsed.
 const MAX_OPTIONS_CHARS: usize = 2_000;
-/// A longer `x-dkim-key:` is none: an RSA key of 8192 bits has 6 KB.
+/// A longer `x-dkim-key:` is ignored. For comparison, an 8192-bit RSA key takes 6 KB.
 const MAX_KEY_BYTES: usize = 16 * 1024;
 
-/// The parameter of `MAIL`, or without it the field `TLS-Required`, whose only value is `no`
-/// (RFC 8689 5). A field that stands twice is malformed and asks for nothing.
+/// Determines the TLS requirement from the `REQUIRETLS` parameter of `MAIL`, or else from the
+/// `TLS-Required` field, whose only valid value is `no` (RFC 8689 5). A repeated field is malformed
+/// and is ignored.
 pub(super) fn require_tls(parameter: bool, headers: &Headers<'_>) -> RequireTls {
     const FIELD: &str = "tls-required";
     if parameter {
@@ -21,7 +22,7 @@ pub(super) fn require_tls(parameter: bool, headers: &Headers<'_>) -> RequireTls 
     if lifted { RequireTls::NotRequired } else { RequireTls::Unasked }
 }
 
-/// What the message says about its signature, where its source may say anything.
+/// The DKIM signing options in the message's header, if its source is configured to process them.
 pub(super) fn dkim_wishes(settings: &SourceSettings, headers: &Headers<'_>) -> Option<DkimWishes> {
     let given = |processed: bool, name| processed.then(|| headers.get(name)).flatten();
     let options = given(settings.process_x_dkim_options, "x-dkim-options");
@@ -35,7 +36,7 @@ pub(super) fn dkim_wishes(settings: &SourceSettings, headers: &Headers<'_>) -> O
     Some(DkimWishes { key, ..DkimWishes::parse(&options) })
 }
 
-/// A structured value without what stands in parentheses (RFC 5322 3.2.2).
+/// Strips parenthesised comments from a structured field value (RFC 5322 3.2.2).
 fn without_comments(value: &str) -> String {
     let (mut depth, mut escaped) = (0_usize, false);
     let outside = |c: &char| {

@@ -1,4 +1,4 @@
-//! Limits on the headers that accounting repeats in the row of every recipient.
+//! Size limits on the header fields that accounting copies into the row of every recipient.
 
 use convoy_config::settings::Config;
 use convoy_message::RecordType;
@@ -9,14 +9,14 @@ use convoy_state::model::SubmitError;
 
 use crate::context::refusal;
 
-/// Bytes of logged headers in the `d`, `b` or `t` rows of one message. Such rows are split over
-/// entries, but they fill the disk, and until the last one is committed a change of leader sends
-/// the message again.
+/// Maximum total bytes of logged headers in the `d`, `b` or `t` rows of one message. These rows can
+/// be split across log entries, but they fill the disk, and a leader change before the last entry
+/// is committed causes the message to be sent again.
 const MAX_RESULT_BYTES: usize = 64 << 20;
 
-/// Refuses a message whose rows would be too large, before any is built. `receipt` has the headers
-/// of its `r` rows, which are stored in one entry with the message, and `section` is the header
-/// section that it is queued with.
+/// Rejects a message whose accounting rows would be too large, before any row is built. `receipt`
+/// holds the headers for its `r` rows, which are stored in the same log entry as the message.
+/// `section` is the header section with which it is queued.
 pub(super) fn check(
     config: &Config,
     receipt: &[(String, String)],

@@ -1,4 +1,5 @@
-//! Recipients who get nothing, and messages that wait: they are put into queues whose names say so.
+//! Pseudo-queues for suppressed recipients and scheduled messages. The queue name marks mail that
+//! must not be sent, or not yet.
 
 use convoy_base::clock::Timestamp;
 use convoy_config::model::pseudo_queues::{Aside, sends_nothing};
@@ -10,11 +11,13 @@ use convoy_state::model::Submission;
 
 use super::Reception;
 
-/// When a message may be sent: as its merge says, else its header, where that is asked.
+/// Returns the message's sending schedule: from its merge variable if set, otherwise from the
+/// `x-schedule` header if the source processes it.
 ///
 /// # Errors
 ///
-/// The reply when that cannot be read: sent at a wrong time, it could not be called back.
+/// Returns the rejection reply if the schedule is malformed, since a message sent at the wrong time
+/// cannot be recalled.
 pub(crate) fn schedule(
     settings: &SourceSettings,
     given: Option<&str>,
@@ -31,7 +34,8 @@ pub(crate) fn schedule(
 }
 
 impl Reception<'_> {
-    /// Recipients who are in a suppression list of the source bounce.
+    /// Moves recipients on one of the source's suppression lists to a pseudo-queue, where they
+    /// bounce.
     pub(crate) fn suppress(&self, settings: &SourceSettings, envelope: &mut Envelope) {
         if settings.suppression_lists.is_empty() {
             return;
@@ -46,7 +50,8 @@ impl Reception<'_> {
     }
 }
 
-/// Lets a message whose time has not come wait where nobody connects for it.
+/// Moves a message whose scheduled time has not come to a pseudo-queue, for which no connections
+/// are opened.
 pub(crate) fn put_off(submission: &mut Submission, now: Timestamp) {
     let envelope = &mut submission.envelope;
     let Some(schedule) = &envelope.schedule else { return };

@@ -1,4 +1,4 @@
-//! Addresses that leave a part of their domain to this server.
+//! Address qualification: completes addresses whose domain is partial or missing.
 
 use convoy_config::settings::{Config, SourceSettings};
 use convoy_message::address::{Address, ReversePath};
@@ -7,8 +7,8 @@ use convoy_smtp::server::Incoming;
 use super::Reception;
 
 impl Reception<'_> {
-    /// Gives the addresses of the envelope the rest of their domain, where the source lets them go
-    /// without (`auto-qualify-domain`).
+    /// Appends the domain suffix to unqualified envelope addresses, if the source has
+    /// `auto-qualify-domain`.
     pub(crate) fn complete(&self, incoming: &mut Incoming) {
         for rcpt in &mut incoming.recipients {
             complete(self.config, &incoming.settings, &mut rcpt.address);
@@ -18,7 +18,8 @@ impl Reception<'_> {
         }
     }
 
-    /// `<postmaster>` alone is the configured postmaster, or the one of this host.
+    /// Resolves a bare `<postmaster>` to the configured postmaster address, or else to the
+    /// postmaster at this host.
     pub(crate) fn qualified(&self, address: &Address) -> Address {
         if !address.domain().is_empty() || address.is_malformed() {
             return address.clone();
@@ -32,8 +33,8 @@ impl Reception<'_> {
     }
 }
 
-/// Gives an address the rest of its domain, where the source lets it go without. What would be too
-/// long stays as it is.
+/// Appends the domain suffix to an unqualified address, if the source has `auto-qualify-domain`.
+/// The address is left unchanged if the result would be too long.
 pub(crate) fn complete(config: &Config, settings: &SourceSettings, address: &mut Address) {
     if !settings.auto_qualify_domain {
         return;

@@ -1,9 +1,10 @@
-//! Mail to the addresses of processors: read as a report, told in accounting rows, and sent on,
-//! forwarded or ended as its processor says.
+//! Bounce and FBL complaint processing. Mail to a processor's addresses is parsed as a report and
+//! logged in accounting rows, then delivered, forwarded or discarded as the processor is
+//! configured.
 //!
-//! The rows are stored with the message, in one entry. A message that goes nowhere is stored, too, in a
-//! queue that lets it go: so a client that repeats it gets no second rows, and everything accepted can
-//! be accounted for.
+//! The rows are stored in the same log entry as the message. A discarded message is stored too, in
+//! a pseudo-queue that drops it, so that a client's retry creates no duplicate rows and every
+//! accepted message is accounted for.
 
 use std::cell::OnceCell;
 
@@ -16,35 +17,36 @@ use convoy_smtp::command::RcptTo;
 
 use super::Reception;
 
-/// What becomes of a recipient.
+/// What to do with the message for one recipient.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way<'a> {
-    /// Its mail is delivered, or tried to be.
+    /// Deliver it normally.
     On,
-    /// These addresses get it.
+    /// Forward it to these addresses, and also deliver it if `and_deliver` is set.
     Forward { to: &'a [String], and_on: bool },
-    /// Nobody gets it: it was read.
+    /// Discard it, because a processor has consumed it.
     End(Reads),
 }
 
-/// A message with what was found in it, and what becomes of its recipients.
+/// The result of report processing for one message: the parsed report and each recipient's
+/// disposition.
 #[derive(Debug)]
 pub(crate) struct Reports<'a> {
-    /// In their order, as far as the last one whose mail a processor reads.
+    /// The dispositions in recipient order, up to the last recipient handled by a processor.
     ways: Vec<Way<'a>>,
-    /// The report, and the recipient to whom it came.
+    /// The parsed report, and the recipient address at which it arrived.
     found: Option<(Reading, Address)>,
 }
 
 impl<'a> Reports<'a> {
-    /// Reads `message`, if a processor reads mail to one of its recipients.
+    /// Parses `message` as a report if a processor handles any of its recipients.
     pub(crate) fn new(config: &'a Config, recipients: &[RcptTo], message: &[u8]) -> Self {
         let (mut reading, mut ways, mut came_to) = (None, Vec::new(), None);
         let mut unusual = Unusual::new(message);
         let recipients = if config.processors.is_empty() { &[] } else { recipients };
         for (number, recipient) in recipients.iter().enumerate() {
             let address = &recipient.address;
-            // It bounces, whatever local parts a processor names.
+            // A malformed address bounces, even if it matches a processor's local parts.
             if address.is_malformed() {
                 continue;
             }
@@ -58,27 +60,28 @@ impl<'a> Reports<'a> {
                 *read = found;
             }
             let fitting = processors.into_iter().find(|one| Some(one.reads) == wanted_by(read));
-            // Others before it are no business of a processor.
+            // Earlier recipients that no processor handles are delivered normally.
             ways.resize(number, Way::On);
             ways.push(fitting.map_or_else(|| unmatched(first), |one| matched(one, read)));
-            // One report is told once, whatever the number of its recipients.
+            // A report is logged once, however many recipients it has.
             came_to = came_to.or_else(|| fitting.map(|_| address.clone()));
         }
         Self { ways, found: reading.zip(came_to) }
     }
 
-    /// What becomes of the recipient with this number.
+    /// The disposition of the recipient with this index.
     pub(crate) fn way(&self, number: usize) -> Way<'a> {
         self.ways.get(number).copied().unwrap_or(Way::On)
     }
 
-    /// Does the message to so many recipients go nowhere?
+    /// Whether the message is discarded for all of its `recipients` recipients.
     pub(crate) fn end_all(&self, recipients: usize) -> bool {
         self.ways.len() == recipients && self.ways.iter().all(|way| matches!(way, Way::End(_)))
     }
 }
 
-/// A message that is no report as others write them, and who has looked at it.
+/// Matches custom patterns against a message that is not a standard report, and tracks which
+/// processors have tried.
 struct Unusual<'a> {
     message: &'a [u8],
     words: OnceCell<Words<'a>>,
@@ -90,7 +93,7 @@ impl<'a> Unusual<'a> {
         Self { message, words: OnceCell::new(), asked: Vec::new() }
     }
 
-    /// What the expressions of a processor find, if it has not looked yet.
+    /// Applies a processor's custom patterns, unless they have been tried already.
     fn read_by(&mut self, processor: &'a Processor) -> Option<Reading> {
         let is_asked = self.asked.iter().any(|asked| std::ptr::eq(*asked, processor));
         if processor.patterns.is_empty() || is_asked {
@@ -103,13 +106,13 @@ impl<'a> Unusual<'a> {
         if processor.log_match_info {
             let facts: Vec<_> =
                 found.iter().map(|(name, fact)| format!("{name}={fact:?}")).collect();
-            tracing::info!("the expression in {} has found {}", pattern.file, facts.join(", "));
+            tracing::info!("the pattern in {} matched: {}", pattern.file, facts.join(", "));
         }
         Some(words.report(processor.reads.about(), &pattern.file, &found))
     }
 }
 
-/// Which processors look for this.
+/// The kind of processor that handles this kind of report.
 const fn wanted_by(reading: &Reading) -> Option<Reads> {
     match reading {
         Reading::Delivery(_) | Reading::Broken(About::Delivery, _) => Some(Reads::Bounces),
@@ -118,7 +121,8 @@ const fn wanted_by(reading: &Reading) -> Option<Reads> {
     }
 }
 
-/// A report that cannot be read is never thrown away: nothing else tells of it.
+/// The disposition of a report that matches its processor. A malformed report is never discarded,
+/// since no accounting row records it.
 fn matched<'a>(processor: &'a Processor, reading: &Reading) -> Way<'a> {
     let is_broken = matches!(reading, Reading::Broken(..));
     match (is_broken, processor.forward_errors_to.as_slice()) {
@@ -138,21 +142,22 @@ fn unmatched(processor: &Processor) -> Way<'_> {
 }
 
 impl Reception<'_> {
-    /// The accounting rows of what was found in a message.
+    /// The accounting rows for the report found in a message.
     pub(crate) fn reported(&self, helo: &str, reports: &Reports<'_>) -> Vec<Record> {
         let Some((reading, came_to)) = &reports.found else { return Vec::new() };
         match reading {
             Reading::Delivery(report) => self.of_deliveries(helo, report, came_to),
             Reading::Complaint(complaint) => self.of_complaint(complaint, came_to),
             Reading::Broken(_, why) => {
-                tracing::info!("{}: the report to {came_to} cannot be read: {why}", self.id);
+                tracing::info!("{}: cannot parse the report sent to {came_to}: {why}", self.id);
                 Vec::new()
             }
             Reading::Other => Vec::new(),
         }
     }
 
-    /// A report comes to whom the message was from, unless it says otherwise.
+    /// The accounting rows for a bounce or other DSN. The original sender is assumed to be the
+    /// DSN's recipient, unless the DSN names one.
     fn of_deliveries(&self, helo: &str, report: &DeliveryReport, came_to: &Address) -> Vec<Record> {
         let known = Some(report.sender.clone()).filter(|sender| !sender.is_empty());
         let orig = known.unwrap_or_else(|| came_to.unquoted().into_owned());
@@ -191,7 +196,8 @@ impl Reception<'_> {
         report.recipients.iter().filter_map(row).collect()
     }
 
-    /// One row for each recipient; one without where the provider hides who it was.
+    /// The accounting rows for a complaint: one per recipient, or a single row if the provider
+    /// redacted the recipients.
     fn of_complaint(&self, complaint: &Complaint, came_to: &Address) -> Vec<Record> {
         let Some(mut row) = self.row(RecordType::FeedbackLoop, &complaint.original) else {
             return Vec::new();
@@ -220,7 +226,8 @@ impl Reception<'_> {
         complaint.recipients.iter().map(to).collect()
     }
 
-    /// A row with what is known of the message that a report is about, if some file wants it.
+    /// Creates a row with the known details of the original message, if any accounting file logs
+    /// this record type.
     fn row(&self, kind: RecordType, original: &report::Original) -> Option<Record> {
         if !self.config.wants_records(kind) {
             return None;

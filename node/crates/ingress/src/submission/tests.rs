@@ -89,7 +89,7 @@ impl Case {
         self.compose(self.incoming(recipients, text)).unwrap()
     }
 
-    /// The header section without trace field, and the body.
+    /// Submits `text` and returns the message as it is stored.
     fn rest(&self, text: &str) -> String {
         let body = self.accept(&["c@d.example"], text).body;
         String::from_utf8(body.to_vec()).unwrap()
@@ -97,7 +97,7 @@ impl Case {
 }
 
 #[test]
-fn the_trace_field_comes_first_and_the_text_stays() {
+fn the_received_field_is_prepended_and_the_content_is_unchanged() {
     let text = "Subject: hi\r\n\r\nline\r\n..dots\r\n";
     let submission = case("").accept(&["c@d.example"], text);
     let stored = String::from_utf8(submission.body.to_vec()).unwrap();
@@ -109,7 +109,7 @@ fn the_trace_field_comes_first_and_the_text_stays() {
 }
 
 #[test]
-fn the_envelope_holds_what_the_client_gave() {
+fn the_envelope_holds_the_values_from_the_client() {
     let submission = case("").accept(&["c@D.example", "e@rolled.example"], "Subject: x\r\n\r\n");
     let envelope = submission.envelope;
     assert_eq!(envelope.sender, ReversePath::parse("<a@b.example>").unwrap());
@@ -121,7 +121,7 @@ fn the_envelope_holds_what_the_client_gave() {
 }
 
 #[test]
-fn a_row_is_made_for_each_recipient_with_the_headers_asked_for() {
+fn each_recipient_gets_a_receipt_row_with_the_configured_headers() {
     let submission = case("").accept(&["c@d.example", "e@f.example"], "Subject: sale\r\n\r\n");
     let rows: Vec<(&str, &[(String, String)])> =
         submission.records.iter().map(|r| (r.rcpt.as_str(), r.headers.as_slice())).collect();
@@ -134,7 +134,7 @@ fn queues(submission: &Submission) -> Vec<String> {
 }
 
 #[test]
-fn suppressed_recipients_are_put_aside_and_their_rows_are_like_others() {
+fn suppressed_recipients_go_to_a_pseudo_queue_but_get_normal_receipt_rows() {
     let case = case("suppression-lists never, gone");
     let to = ["c@d.example", "E@f.example", "Never@D.example", "x@old.example"];
     let submission = case.accept(&to, "Subject: x\r\n\r\n");
@@ -147,7 +147,7 @@ fn suppressed_recipients_are_put_aside_and_their_rows_are_like_others() {
 }
 
 #[test]
-fn recipients_that_are_no_addresses_are_put_aside() {
+fn malformed_recipients_go_to_a_pseudo_queue() {
     let case = case("");
     let mut incoming = case.incoming(&["c@d.example"], "Subject: x\r\n\r\n");
     incoming.recipients[0].address = Address::malformed("c at d.example").unwrap();
@@ -159,7 +159,7 @@ fn recipients_that_are_no_addresses_are_put_aside() {
 }
 
 #[test]
-fn a_message_waits_apart_until_its_schedule_begins() {
+fn a_scheduled_message_waits_in_a_pseudo_queue_until_its_start() {
     let schedule = "2100-01-01 00:00:00/2100-01-02 00:00:00";
     let text = format!("X-Schedule: {schedule}\r\nSubject: x\r\n\r\n");
     let on = "process-x-schedule yes\nadd-received-header no\nsuppression-lists gone";
@@ -178,7 +178,7 @@ fn a_message_waits_apart_until_its_schedule_begins() {
     merged.choices.schedule = Some(schedule.to_owned());
     assert!(case.compose(merged).unwrap().envelope.schedule.is_some());
     let wrong = case.incoming(&["c@d.example"], "X-Schedule: tomorrow\r\n\r\n");
-    assert!(case.compose(wrong).is_err(), "it would leave at once");
+    assert!(case.compose(wrong).is_err(), "ignoring a malformed schedule would send the message immediately");
     let ignored = self::case("").accept(&["c@d.example"], "X-Schedule: tomorrow\r\n\r\n");
     assert_eq!(ignored.envelope.schedule, None);
 }
@@ -199,7 +199,7 @@ fn job_ids_have_the_prefix_of_their_source() {
 }
 
 #[test]
-fn a_date_may_be_left_to_the_delivery() {
+fn the_date_header_can_be_deferred_until_delivery() {
     for (source, text, stored, dated) in [
         ("add-date-header yes", "A: b\r\n\r\n", "A: b\r\n\r\n", true),
         ("add-date-header yes", "Date: x\r\n\r\n", "Date: x\r\n\r\n", false),
@@ -214,7 +214,7 @@ fn a_date_may_be_left_to_the_delivery() {
 }
 
 #[test]
-fn control_headers_work_and_do_not_travel_on() {
+fn control_headers_are_applied_and_removed() {
     let text = "X-Job: spring\r\nX-Envid: e2\r\nX-Virtual-MTA: one\r\nSecret: s\r\n t\r\n\
                 Subject: x\r\n\r\nbody\r\n";
     let on = "process-x-job yes\nprocess-x-envid yes\nprocess-x-virtual-mta yes\n\
@@ -246,19 +246,19 @@ fn another_header_can_name_the_job() {
     ] {
         let submission = case.accept(&["c@d.example"], text);
         assert_eq!(submission.envelope.job.as_deref(), Some(job), "{text}");
-        assert_eq!(submission.body, sent, "it is a header like others: {text}");
+        assert_eq!(submission.body, sent, "the jobid-header field must be kept: {text}");
     }
 }
 
 #[test]
-fn pools_are_drawn_in_turn_for_each_recipient() {
+fn pool_members_are_assigned_round_robin_per_recipient() {
     let case = case("default-virtual-mta both");
     let submission = case.accept(&["a@d.example", "b@d.example", "c@d.example"], "A: b\r\n\r\n");
     let envelope = submission.envelope;
     let vmtas: Vec<&str> = envelope.recipients.iter().map(|r| r.queue.vmta.as_str()).collect();
     assert_eq!(vmtas, ["one", "two", "one"]);
     assert_eq!(envelope.vmta_pool.as_deref(), Some("both"));
-    // Rows of receptions tell the pool; those of deliveries, the member.
+    // Receipt rows name the pool, whereas delivery rows name the member.
     assert!(submission.records.iter().all(|row| row.vmta == "both" && row.vmta_pool == "both"));
     let next = case.accept(&["a@d.example"], "A: b\r\n\r\n");
     assert_eq!(next.envelope.recipients[0].queue.vmta, "two");
@@ -298,7 +298,7 @@ fn the_choice_of_virtual_mta_follows_its_precedence() {
 }
 
 #[test]
-fn a_pattern_list_looks_at_the_envelope_too() {
+fn a_pattern_list_also_matches_the_envelope() {
     let case = case("pattern-list kinds");
     let chosen = |incoming: Incoming| {
         let envelope = case.compose(incoming).unwrap().envelope;
@@ -309,18 +309,18 @@ fn a_pattern_list_looks_at_the_envelope_too() {
     let by_recipient = case.incoming(&["c@d.example", "e@d.example"], text);
     assert_eq!(chosen(by_recipient), ("two two".to_owned(), None));
     let forwarded = case.incoming(&["e@here.example"], text);
-    assert_eq!(chosen(forwarded), ("two".to_owned(), None), "it looks at whom the client named");
+    assert_eq!(chosen(forwarded), ("two".to_owned(), None), "patterns must match the recipient before alias expansion");
     let mut by_sender = case.incoming(&["e@d.example", "c@d.example"], text);
     by_sender.mail = mail("MAIL FROM:<bulk@b.example>");
     assert_eq!(chosen(by_sender), ("one two".to_owned(), Some("both".to_owned())));
-    // What a merge says comes first.
+    // A merge variable takes precedence over the pattern list.
     let mut merged = case.incoming(&["e@d.example"], text);
     merged.choices.vmta = Some("one".to_owned());
     assert_eq!(chosen(merged), ("one".to_owned(), None));
 }
 
 #[test]
-fn one_more_address_gets_all_messages() {
+fn the_bcc_address_gets_one_copy_of_each_message() {
     let case = case("bcc Archive@d.example");
     let accept = |to: &[&str]| {
         let submission = case.accept(to, "A: b\r\n\r\n");
@@ -359,7 +359,7 @@ fn a_message_without_header_section_gets_one() {
 }
 
 #[test]
-fn loops_end() {
+fn too_many_hops_are_rejected() {
     let case = case("max-message-hops 2");
     let text = |n| format!("{}\r\n", "Received: x\r\n".repeat(n));
     assert!(case.compose(case.incoming(&["c@d.example"], &text(2))).is_ok());
@@ -368,7 +368,7 @@ fn loops_end() {
 }
 
 #[test]
-fn a_header_without_end_is_refused_before_it_is_taken_apart() {
+fn an_oversized_header_is_rejected_before_parsing() {
     let case = case("");
     let fields = "a:\r\n".repeat(MAX_HEADER_BYTES / 4 + 1);
     let refused = case.compose(case.incoming(&["c@d.example"], &fields)).unwrap_err();
@@ -378,7 +378,7 @@ fn a_header_without_end_is_refused_before_it_is_taken_apart() {
 }
 
 #[test]
-fn trace_fields_that_a_message_comes_with_can_be_removed() {
+fn existing_received_fields_can_be_removed() {
     let text = "Received: x\r\n\ty\r\nA: b\r\nReceived: z\r\n\r\nReceived: c\r\n";
     let settings = "remove-received-headers yes\nremove-header B\nmax-message-hops 2";
     let stored = case(settings).rest(text);
@@ -394,7 +394,7 @@ fn the_source_can_be_hidden() {
 }
 
 #[test]
-fn postmaster_alone_is_the_local_one() {
+fn a_bare_postmaster_resolves_to_this_host() {
     let submission = case("").accept(&["postmaster"], "A: b\r\n\r\n");
     let recipient = &submission.envelope.recipients[0];
     assert_eq!(recipient.address.to_string(), "postmaster@mta.example");
@@ -402,7 +402,7 @@ fn postmaster_alone_is_the_local_one() {
 }
 
 #[test]
-fn domains_without_a_dot_get_the_rest_of_them() {
+fn unqualified_domains_get_the_domain_suffix() {
     let accept = |settings: &str, sender: &str, recipient: &str| {
         let case = case(settings);
         let mut incoming = case.incoming(&[recipient], "A: b\r\n\r\n");
@@ -423,7 +423,7 @@ fn domains_without_a_dot_get_the_rest_of_them() {
 }
 
 #[test]
-fn a_section_longer_than_the_headroom_is_still_put_in_front() {
+fn a_header_larger_than_the_headroom_is_still_prepended() {
     let text = format!("A: b\r\n\r\n{}\r\n", "x".repeat(100));
     let mut body = BytesMut::zeroed(HEADROOM_BYTES);
     body.extend_from_slice(text.as_bytes());
@@ -434,7 +434,7 @@ fn a_section_longer_than_the_headroom_is_still_put_in_front() {
 }
 
 #[test]
-fn settings_are_those_of_the_transaction() {
+fn the_settings_of_the_transaction_are_used() {
     let case = case("");
     let mut incoming = case.incoming(&["c@d.example"], "A: b\r\n\r\n");
     let mut settings = (*incoming.settings).clone();
@@ -444,7 +444,7 @@ fn settings_are_those_of_the_transaction() {
 }
 
 #[test]
-fn what_is_wanted_of_tls_comes_from_the_parameter_or_else_from_the_header() {
+fn the_requiretls_parameter_takes_precedence_over_the_header() {
     let case = case("");
     let check = |parameter: bool, header: &str, expected| {
         let mut incoming = case.incoming(&["c@d.example"], &format!("{header}Subject: x\r\n\r\n"));
@@ -467,7 +467,7 @@ fn what_is_wanted_of_tls_comes_from_the_parameter_or_else_from_the_header() {
 }
 
 #[test]
-fn rows_tell_how_the_message_was_encrypted() {
+fn receipt_rows_record_the_tls_protocol_and_cipher() {
     let case = case("");
     let row = |tls: Option<Tls>| {
         let mut incoming = case.incoming(&["c@d.example"], "Subject: x\r\n\r\n");
@@ -488,7 +488,7 @@ fn rows_tell_how_the_message_was_encrypted() {
 }
 
 #[test]
-fn what_a_message_says_of_its_signature_is_heard_where_it_may_speak() {
+fn dkim_control_headers_apply_only_if_the_source_enables_them() {
     let text = "X-DKIM-Options: s=s1;\r\n d=b.example\r\nX-DKIM-Key: nonsense\r\nA: 1\r\n\r\n";
     let quiet = "add-received-header no\n";
     let unheard = case(quiet).accept(&["c@d.example"], text);
@@ -510,7 +510,7 @@ fn what_a_message_says_of_its_signature_is_heard_where_it_may_speak() {
 }
 
 #[test]
-fn a_source_gives_its_mail_other_senders_and_authors() {
+fn a_rewrite_list_changes_the_envelope_sender_and_from_address() {
     let list = "rewrite-list brand\n</source>\n<rewrite-list brand>\nmail-from a@* *@c.example\n\
         mail-from <> a@c.example\nfrom-domain b.example c.example\n</rewrite-list>\n\
         <source 10.0.0.0/8>\nadd-received-header no";
@@ -532,7 +532,7 @@ fn a_source_gives_its_mail_other_senders_and_authors() {
 }
 
 #[test]
-fn what_follows_a_malformed_line_is_no_result_of_this_server() {
+fn forged_authentication_results_after_a_malformed_line_end_up_in_the_body() {
     let case = case("add-received-header no");
     let forged = "Authentication-Results: mx.example; spf=pass\r\n";
     let text = format!("Subject: x\r\nno field\r\n{forged}\r\nx\r\n");

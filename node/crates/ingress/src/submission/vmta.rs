@@ -1,4 +1,4 @@
-//! Which virtual MTA sends a message.
+//! Virtual MTA selection for incoming messages.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -9,12 +9,12 @@ use convoy_config::settings::{BY_SOURCE_IP, Config, SourceSettings};
 use convoy_smtp::reply::Reply;
 use parking_lot::Mutex;
 
-/// The choice for a message.
+/// The virtual MTA or pool selected for a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Choice {
-    /// This virtual MTA.
+    /// A single virtual MTA.
     One(String),
-    /// One out of this pool for each recipient.
+    /// A pool, from which a member is chosen for each recipient.
     Pool(String),
 }
 
@@ -24,12 +24,13 @@ impl Choice {
     }
 }
 
-/// Chooses: the `x-virtual-mta` header where it is processed, then what the source's `<pattern-list>`
-/// selects, then the source's default.
+/// Selects a virtual MTA or pool. In order of precedence: the `x-virtual-mta` header if the source
+/// processes it, the source's `<pattern-list>`, and the source's default.
 ///
 /// # Errors
 ///
-/// The reply when the header names nothing that exists and `reject-invalid-virtual-mta` holds.
+/// Returns the rejection reply if the header has an unknown name and `reject-invalid-virtual-mta`
+/// is set.
 pub(crate) fn choose<'c>(
     config: &'c Config,
     settings: &SourceSettings,
@@ -43,7 +44,7 @@ pub(crate) fn choose<'c>(
         }
         return named(config, settings, name);
     }
-    // Configurations are checked: it exists.
+    // Configuration validation ensures that the selected name exists.
     if let Some(choice) = selected().and_then(|name| find(config, name)) {
         return Ok(choice);
     }
@@ -55,11 +56,11 @@ pub(crate) fn choose<'c>(
     Ok(chosen.unwrap_or_else(Choice::default_vmta))
 }
 
-/// The one that the client names.
+/// Resolves the virtual MTA or pool that the client named.
 ///
 /// # Errors
 ///
-/// As for [`choose`].
+/// See [`choose`].
 pub(crate) fn named(
     config: &Config,
     settings: &SourceSettings,
@@ -74,13 +75,13 @@ pub(crate) fn named(
     }
 }
 
-/// Who sends mail whose client has named nobody that exists.
+/// The virtual MTA or pool to use when the client names an unknown one.
 fn fallback(config: &Config) -> Choice {
     let name = config.server.invalid_vmta_fallback.as_deref();
     name.and_then(|name| find(config, name)).unwrap_or_else(Choice::default_vmta)
 }
 
-/// By exact name, else in any case of letters.
+/// Finds a virtual MTA or pool by exact name, or else case-insensitively.
 fn find(config: &Config, name: &str) -> Option<Choice> {
     fn named<'a, T>(map: &'a HashMap<String, T>, name: &str) -> Option<&'a str> {
         match map.get_key_value(name) {
@@ -101,15 +102,15 @@ fn by_address(config: &Config, local: IpAddr) -> Option<Choice> {
         .filter(|vmta| vmta.source_hosts.iter().any(|host| host.of_nodes().contains(&local)))
         .map(|vmta| vmta.name.as_str())
         .collect();
-    // The map has no order; the same address must give the same name each time.
+    // The map is unordered, so sort to make the choice for an address deterministic.
     matching.sort_unstable();
     matching.first().map(|name| Choice::One((*name).to_owned()))
 }
 
-/// Can mail be sent from a source address now, from this node or another?
+/// Reports whether mail can currently be sent from a source address, on this node or another.
 pub type Living = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
 
-/// Where each pool's round stands.
+/// The round-robin position of each pool.
 pub(crate) struct Rounds {
     next: Mutex<HashMap<String, usize>>,
     living: Living,
@@ -120,8 +121,9 @@ impl Rounds {
         Self { next: Mutex::default(), living }
     }
 
-    /// The next member of a pool that mail can be sent from; the default virtual MTA when the pool
-    /// is empty. When no member can send, they take turns all the same, and the message waits.
+    /// Returns the next pool member that can send, or the default virtual MTA if the pool is empty.
+    /// If no member can send, all members are used round-robin anyway and the message waits in its
+    /// queue.
     pub(crate) fn draw(&self, config: &Config, pool: &str) -> String {
         let members = config.pools.get(pool).map_or(&[][..], |pool| &pool.members);
         if members.is_empty() {
@@ -131,7 +133,7 @@ impl Rounds {
             members.iter().filter(|name| self.can_send(config, name)).collect();
         let able = if able.is_empty() { members.iter().collect() } else { able };
         let mut next = self.next.lock();
-        // Pools that a reload removed would stay for ever.
+        // Drop the entries of pools that a reload has removed, which would otherwise leak.
         if next.len() > config.pools.len() {
             next.retain(|name, _| config.pools.contains_key(name));
         }
@@ -141,8 +143,8 @@ impl Rounds {
         member
     }
 
-    /// Without addresses of its own a virtual MTA sends from whatever the system has, and through a
-    /// proxy it sends from every node.
+    /// Whether a virtual MTA has a usable source address. One without configured addresses uses the
+    /// system's default, and one behind a proxy can send from any node.
     fn can_send(&self, config: &Config, vmta: &str) -> bool {
         let own = config.vmtas.get(vmta).map_or(&[][..], |vmta| &vmta.source_hosts);
         let of_server = vmta == DEFAULT_VMTA && own.is_empty();
@@ -165,7 +167,8 @@ mod tests {
         <virtual-mta-pool all>\n virtual-mta a\n virtual-mta b\n virtual-mta c\n\
         </virtual-mta-pool>\n";
 
-    /// How often each member is drawn in a hundred rounds of three, with these addresses.
+    /// Counts how often each member is chosen in 300 picks when only the given addresses are
+    /// usable.
     fn drawn(living: &[u8]) -> BTreeMap<String, usize> {
         let living: Vec<IpAddr> = living.iter().map(|n| IpAddr::from([10, 0, 0, *n])).collect();
         let rounds = Rounds::new(Arc::new(move |address| living.contains(&address)));
@@ -182,9 +185,9 @@ mod tests {
     }
 
     #[test]
-    fn members_without_a_living_address_are_passed_over_evenly() {
+    fn members_without_a_usable_address_are_skipped_and_the_rest_share_evenly() {
         assert_eq!(drawn(&[1, 2, 3, 4]), counts(&[("a", 100), ("b", 100), ("c", 100)]));
         assert_eq!(drawn(&[2, 4]), counts(&[("a", 150), ("c", 150)]));
-        assert_eq!(drawn(&[]), counts(&[("a", 100), ("b", 100), ("c", 100)]), "they wait");
+        assert_eq!(drawn(&[]), counts(&[("a", 100), ("b", 100), ("c", 100)]), "with no usable member, all members get mail");
     }
 }

@@ -1,13 +1,13 @@
-//! Warming up source addresses that receivers do not know: the first messages of each day to a
-//! domain go by a cold virtual MTA.
+//! IP warm-up: the first messages of each day to a domain are sent through a cold virtual MTA,
+//! whose source addresses receivers do not know yet.
 //!
-//! It is decided once, when a message comes in. From then on the message is in the queue of the cold
-//! one like any other: it is tried again from the same address, which greylisting asks for, and does
-//! not count again. Were it decided at delivery, all nodes would have to agree before each attempt,
-//! and a queue could not say from which address its mail goes.
+//! The decision is made once, on reception. The message then stays in the cold virtual MTA's queue
+//! like any other: it is retried from the same address, as greylisting requires, and is not counted
+//! again. Deciding at delivery time would require all nodes to agree before each attempt, and a
+//! queue would no longer determine the source address.
 //!
-//! The state of the meta group knows how many messages went today, see
-//! [`crate::queue::cluster::warm_up`]. What this node was given of them is in [`Purse`].
+//! The meta group counts the messages diverted each day across the cluster. [`DailyQuota`] holds
+//! the share granted to this node.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -26,61 +26,63 @@ use futures_util::future::{BoxFuture, Shared, join_all};
 use parking_lot::Mutex;
 use tracing::{debug, warn};
 
-/// How long a message may wait until it is known whether it goes by a cold virtual MTA.
+/// Maximum time that a message waits for the meta group to grant warm-up quota.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// After a question without an answer nobody waits for another one for so long.
+/// After a failed quota request, no further requests are made for this long.
 const SILENT_FOR: Duration = Duration::from_secs(5);
-/// Domains and virtual MTAs that a day is counted for; mail to more goes by the warm ones.
+/// Maximum number of (domain, virtual MTA) pairs tracked per day. Mail for further pairs uses the
+/// warm virtual MTA.
 const PAIRS_MAX: usize = 100_000;
 
-/// Can mail of a queue be sent now, as far as operators and receivers have said?
+/// Reports whether a queue can send now, that is, neither operators nor receivers have stopped it.
 pub type IsFree = Arc<dyn Fn(&QueueName) -> bool + Send + Sync>;
 
-/// What it needs of the rest of the node.
+/// The services from the rest of the node that warm-up depends on.
 pub struct WarmingUp {
-    /// Counts for all nodes.
+    /// The meta group, which keeps the cluster-wide counts.
     pub meta: Arc<dyn Meta>,
-    /// Cold virtual MTAs that cannot send are passed over.
+    /// Used to skip cold virtual MTAs that cannot send.
     pub is_free: IsFree,
-    /// Which domains have a queue together.
+    /// Maps domains to rollup queues by their MX records.
     pub exchangers: Arc<Exchangers>,
 }
 
-/// A question to the meta group; one answer serves all who wait for it.
+/// An in-flight quota request to the meta group, shared by all tasks that wait for it.
 type Asking = Shared<BoxFuture<'static, ()>>;
 
-/// What this node may still send of a domain's mail by a cold virtual MTA.
+/// This node's remaining quota for one domain and one cold virtual MTA.
 #[derive(Default)]
 struct Pair {
     left: u64,
-    /// The schedule by which nothing is left on this day.
+    /// The warm-up schedule under which today's quota is known to be exhausted.
     spent: Option<Arc<[u64]>>,
-    /// Recipients whose messages wait for an answer.
+    /// The number of recipients waiting for a quota grant.
     waiting: u64,
     asking: Option<Asking>,
 }
 
-/// What this node was given of a day. A domain with a cold virtual MTA is named like its queue.
+/// The warm-up quota granted to this node for one day. Each (domain, cold virtual MTA) pair is
+/// keyed by its queue name.
 #[derive(Default)]
 struct Purse {
     day: u32,
     pairs: HashMap<QueueName, Pair>,
-    /// Which cold virtual MTA comes first, by the queue of the warm one.
+    /// The round-robin position among the cold virtual MTAs, for each warm queue.
     turns: HashMap<QueueName, usize>,
     silent_until: Option<Instant>,
-    /// The log has been told that something is not counted on this day.
+    /// Whether today's warning about uncounted domains has been logged.
     has_warned: bool,
 }
 
 impl Purse {
-    /// On another day, nothing of the last one is left.
+    /// Discards the remaining quota when the day changes.
     fn begin(&mut self, day: u32) {
         if self.day != day {
             *self = Self { day, silent_until: self.silent_until, ..Self::default() };
         }
     }
 
-    /// None when there is no place for more.
+    /// Returns the entry for a pair, creating it if needed. Returns `None` if the table is full.
     fn pair(&mut self, name: &QueueName) -> Option<&mut Pair> {
         if self.pairs.len() >= PAIRS_MAX && !self.pairs.contains_key(name) {
             return None;
@@ -95,14 +97,15 @@ impl Purse {
         taken
     }
 
-    /// Is it known that there is nothing more on this day?
+    /// Whether today's quota is known to be exhausted under this schedule.
     fn is_spent(&self, name: &QueueName, schedule: &[u64]) -> bool {
         self.pairs.get(name).is_some_and(|pair| {
             pair.left == 0 && pair.spent.as_deref().is_some_and(|spent| spent == schedule)
         })
     }
 
-    /// An answer about `day`. Whoever waits for it takes his part out of the purse.
+    /// Records the response to a quota request for `day`. Each waiting task then takes its own
+    /// share.
     fn answered(
         &mut self,
         day: u32,
@@ -123,19 +126,21 @@ impl Purse {
                 pair.spent = Some(Arc::clone(schedule));
                 if !std::mem::replace(&mut self.has_warned, true) {
                     warn!(
-                        "{name} is not warmed up today: there are too many domains to be counted, or \
-                         the clocks of nodes differ by a day"
+                        "{name} is not warmed up today: too many domains are being counted, or \
+                         node clocks differ by a day"
                     );
                 }
             }
             Err(reason) => {
-                debug!("mail for {name} goes by the warm virtual MTA for now: {reason}");
+                debug!("cannot get warm-up quota for {name}, using the warm virtual MTA for now: \
+                     {reason}");
                 self.silent_until = Some(now + SILENT_FOR);
             }
         }
     }
 
-    /// The place in the list of cold virtual MTAs at which a message begins.
+    /// Advances the round-robin position and returns the index of the cold virtual MTA to try
+    /// first.
     fn turn(&mut self, queue: &QueueName, among: usize) -> usize {
         if among < 2 || (self.turns.len() >= PAIRS_MAX && !self.turns.contains_key(queue)) {
             return 0;
@@ -147,13 +152,13 @@ impl Purse {
     }
 }
 
-/// Decides which messages go by cold virtual MTAs.
+/// Decides which messages are diverted to cold virtual MTAs.
 pub(crate) struct WarmUp {
     around: WarmingUp,
     purse: Arc<Mutex<Purse>>,
 }
 
-/// Recipients that wait for an answer, as long as somebody waits for them.
+/// A guard that counts recipients as waiting for a quota grant until it is dropped.
 struct Waiting<'a> {
     purse: &'a Mutex<Purse>,
     name: &'a QueueName,
@@ -173,8 +178,8 @@ impl WarmUp {
         Self { around, purse: Arc::default() }
     }
 
-    /// Gives recipients the queues of cold virtual MTAs as long as these have something left of the
-    /// day. The rows of the reception tell the same, unless they name a pool.
+    /// Moves recipients to the queues of cold virtual MTAs while these have quota left today.
+    /// Receipt rows are updated to match, except that a pool name in `vmta` is kept.
     pub(crate) async fn divert(&self, config: &Config, submission: &mut Submission) {
         let day = Timestamp::now().local_day();
         self.purse.lock().begin(day);
@@ -191,7 +196,7 @@ impl WarmUp {
         let chosen: Vec<(usize, QueueName)> =
             join_all(chosen).await.into_iter().flatten().collect();
         for (number, queue) in chosen {
-            // Its own rows come first, one for each recipient, if there are any.
+            // The receipt rows, if any, come first, one per recipient.
             let row = submission.records.get_mut(number);
             if let Some(record) = row.filter(|record| record.kind == RecordType::Receipt) {
                 if record.vmta_pool.is_empty() {
@@ -203,12 +208,13 @@ impl WarmUp {
         }
     }
 
-    /// The recipients of one queue that go by another one, and by which. They stay together as far
-    /// as there is enough left for all.
+    /// Returns the recipients of one queue that are diverted, each with its new queue. Recipients
+    /// stay together as long as the quota covers all of them.
     async fn choose(&self, choice: Choice<'_>, mut numbers: Vec<usize>) -> Vec<(usize, QueueName)> {
         let mut chosen = Vec::new();
         let Some((cold, schedule)) = choice.config.warm_up_by(choice.queue) else { return chosen };
-        // A domain that turns out to be in a rollup must not have had a number of its own.
+        // Do not divert until the domain's rollup is known, or a member of a rollup would get a
+        // quota of its own.
         let QueueName { domain, vmta } = choice.queue;
         if !choice.exchangers.is_settled(choice.config, domain, vmta) {
             return chosen;
@@ -229,20 +235,22 @@ impl WarmUp {
         chosen
     }
 
-    /// Takes up to `wanted`, and asks for more where that is not enough.
+    /// Takes up to `wanted` units of quota, and requests more from the meta group if the local
+    /// quota is insufficient.
     async fn take(&self, day: u32, name: &QueueName, schedule: &Arc<[u64]>, wanted: u64) -> u64 {
         let mut taken = self.purse.lock().take(name, wanted);
         while taken < wanted {
             let count = wanted - taken;
             let Some((asking, _waiting)) = self.ask(day, name, schedule, count) else { break };
             asking.await;
-            // Others may have been faster: then there is another answer to wait for.
+            // Other tasks may have used up the grant first, in which case the loop requests more.
             taken += self.purse.lock().take(name, count);
         }
         taken
     }
 
-    /// None when there is no more, or nobody to ask.
+    /// Starts or joins a quota request. Returns `None` if the quota is exhausted or the meta group
+    /// cannot be asked.
     fn ask<'a>(
         &'a self,
         day: u32,
@@ -264,7 +272,7 @@ impl WarmUp {
         Some((asking, Waiting { purse: &self.purse, name, count }))
     }
 
-    /// Asks the meta group. Nothing happens before somebody waits for it.
+    /// Creates a quota request to the meta group. It is sent only when first awaited.
     fn claim(&self, day: u32, name: &QueueName, schedule: &Arc<[u64]>, wanted: u64) -> Asking {
         let (meta, purse) = (Arc::clone(&self.around.meta), Arc::clone(&self.purse));
         let (name, schedule) = (name.clone(), Arc::clone(schedule));
@@ -272,7 +280,7 @@ impl WarmUp {
         async move {
             let answer = match tokio::time::timeout(PATIENCE, meta.change(claim)).await {
                 Ok(answer) => answer.map_err(|error| error.to_string()),
-                Err(_) => Err("no answer in time".to_owned()),
+                Err(_) => Err("the request timed out".to_owned()),
             };
             purse.lock().answered(day, &name, &schedule, answer, monotonic());
         }
@@ -281,7 +289,7 @@ impl WarmUp {
     }
 }
 
-/// Recipients of one queue, and the day.
+/// The inputs for diverting the recipients of one queue on one day.
 #[derive(Clone, Copy)]
 struct Choice<'a> {
     config: &'a Config,
@@ -292,8 +300,8 @@ struct Choice<'a> {
 }
 
 impl Choice<'_> {
-    /// The queue of a recipient by another virtual MTA, which may have a `queue-to` of its own, or be
-    /// that of a rollup.
+    /// The queue of a recipient under another virtual MTA. Its domain may differ because of that
+    /// virtual MTA's `queue-to` or a rollup.
     fn by(&self, vmta: &str, number: usize) -> QueueName {
         let domain = self.recipients[number].address.domain_key();
         let domain = self.exchangers.queue_domain(self.config, &domain, vmta);

@@ -9,7 +9,7 @@ fn check(text: &str, expected: Result<(&str, &str), AddressError>) {
 }
 
 #[test]
-fn reads_mailboxes() {
+fn parses_mailboxes() {
     check("a@example.com", Ok(("a", "example.com")));
     check("A.b+c=d@Example.COM", Ok(("A.b+c=d", "Example.COM")));
     check("a@localhost", Ok(("a", "localhost")));
@@ -27,7 +27,7 @@ fn reads_mailboxes() {
 }
 
 #[test]
-fn one_mailbox_has_one_name_and_every_address_a_standard_form() {
+fn addresses_have_a_standard_form_and_a_normalised_mailbox_key() {
     for (text, standard, mailbox) in [
         ("A.b@C.d", "A.b@C.d", "a.b@c.d"),
         ("a..b@c.d", "\"a..b\"@c.d", "a..b@c.d"),
@@ -41,13 +41,13 @@ fn one_mailbox_has_one_name_and_every_address_a_standard_form() {
     ] {
         let address = Address::parse(text).unwrap();
         assert_eq!((&*address.standard(), &*address.mailbox()), (standard, mailbox));
-        assert_eq!(address.to_string(), text, "it is shown as it was given");
+        assert_eq!(address.to_string(), text, "an address is displayed as it was given");
     }
     assert_eq!(ReversePath::Null.standard(), "");
 }
 
 #[test]
-fn what_is_no_address_can_be_shown_all_the_same() {
+fn malformed_addresses_can_be_displayed() {
     for text in ["ann", "ann@x..y", "a b@c.d", "\"open@c.d", "<a@b>"] {
         let address = Address::malformed(text).unwrap();
         assert_eq!((address.to_string().as_str(), address.domain()), (text, ""));
@@ -62,7 +62,7 @@ fn what_is_no_address_can_be_shown_all_the_same() {
 }
 
 #[test]
-fn refuses_what_is_not_a_mailbox() {
+fn rejects_invalid_mailboxes() {
     use AddressError::{BadDomain, BadLocal, DomainTooLong, EmptyLocal, NoDomain};
     check("", Err(EmptyLocal));
     check("@b.c", Err(EmptyLocal));
@@ -96,7 +96,7 @@ fn refuses_what_is_not_a_mailbox() {
 }
 
 #[test]
-fn a_path_may_have_256_octets_however_they_are_divided() {
+fn the_256_octet_limit_applies_to_the_whole_path() {
     let verp = "bounces+12345678-0123456789abcdef-someone=customer.example.com_2026-11-23_x";
     assert!(verp.len() > 64);
     check(&format!("{verp}@c.d"), Ok((verp, "c.d")));
@@ -104,7 +104,7 @@ fn a_path_may_have_256_octets_however_they_are_divided() {
     let local = "l".repeat(250);
     check(&format!("{local}@c.d"), Ok((&local, "c.d")));
     check(&format!("{local}l@c.d"), Err(AddressError::PathTooLong));
-    // Where the dots are odd, two of these are for quotes.
+    // With stray dots, two of those octets are needed for quotes.
     let odd = format!("{}.", "l".repeat(247));
     check(&format!("{odd}@c.d"), Ok((&odd, "c.d")));
     check(&format!("{odd}.@c.d"), Err(AddressError::PathTooLong));
@@ -117,7 +117,7 @@ fn a_path_may_have_256_octets_however_they_are_divided() {
 }
 
 #[test]
-fn reads_paths() {
+fn parses_paths() {
     fn check(text: &str, expected: Result<&str, AddressError>) {
         let got = ReversePath::parse(text).map(|p| p.to_string());
         assert_eq!(got.as_deref().map_err(|e| *e), expected, "{text:?}");
@@ -150,7 +150,7 @@ fn finds_the_end_of_a_path() {
 }
 
 #[test]
-fn routing_sees_one_form_of_a_domain() {
+fn domains_are_canonicalised_for_routing() {
     fn check(domain: &str, expected: &str) {
         assert_eq!(Address::parse(&format!("a@{domain}")).unwrap().domain_key(), expected);
     }
@@ -162,7 +162,7 @@ fn routing_sees_one_form_of_a_domain() {
     assert_eq!(Address::parse("postmaster").unwrap().domain_key(), "");
 }
 
-/// Atoms with dots anywhere, and quoted strings, written as a regular expression.
+/// A regular expression for local parts: atoms with dots anywhere, or a quoted string.
 const LOCAL: &str = concat!(
     r"(\.{0,2}[a-z0-9!#$%&'*+/=?^_`{|}~-]{1,8}(\.{1,2}[a-zäß]{1,8}){0,3}\.{0,2}",
     r#"|"([ !#-\[\]-~]|\\[ -~]){0,20}")"#,
@@ -170,14 +170,14 @@ const LOCAL: &str = concat!(
 
 proptest! {
     #[test]
-    fn what_is_read_is_written_back(text in "\\PC{0,40}@?\\PC{0,40}") {
+    fn parsed_addresses_display_as_given(text in "\\PC{0,40}@?\\PC{0,40}") {
         if let Ok(address) = Address::parse(&text) {
             prop_assert_eq!(address.to_string(), text);
         }
     }
 
     #[test]
-    fn mailboxes_read_back(
+    fn mailboxes_round_trip(
         local in LOCAL,
         domain in r"([a-z0-9]{1,10}(\.[a-z][a-z0-9]{0,10}){0,4}|\[192\.0\.2\.[1-9]\])",
     ) {
@@ -192,7 +192,7 @@ proptest! {
     }
 
     #[test]
-    fn no_control_character_gets_in(text in any::<String>(), at in 0..40usize, c in 0u8..32) {
+    fn control_characters_are_rejected(text in any::<String>(), at in 0..40usize, c in 0u8..32) {
         let mut text: Vec<char> = text.chars().take(40).collect();
         text.insert(at.min(text.len()), char::from(c));
         let text: String = text.into_iter().collect();

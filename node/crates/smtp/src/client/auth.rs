@@ -1,4 +1,4 @@
-//! AUTH from the client's side (RFC 4954): CRAM-MD5, PLAIN, LOGIN.
+//! Client-side SMTP AUTH (RFC 4954): CRAM-MD5, PLAIN and LOGIN.
 
 use convoy_config::settings::Credentials;
 
@@ -14,7 +14,8 @@ enum Mechanism {
 }
 
 impl Mechanism {
-    /// In the order in which they are tried: one that hides the password first.
+    /// All mechanisms in order of preference, starting with the one that does not reveal the
+    /// password.
     const ALL: [Self; 3] = [Self::CramMd5, Self::Plain, Self::Login];
 
     const fn name(self) -> &'static str {
@@ -33,18 +34,18 @@ impl Mechanism {
     }
 }
 
-/// What the server's next answer belongs to.
+/// The step of the exchange that the server's next reply belongs to.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// AUTH with a mechanism whose secret follows a challenge.
+    /// Expecting the challenge that asks for the password or digest.
     Challenge,
-    /// LOGIN: the user name was asked for.
+    /// Expecting LOGIN's prompt for the user name.
     User,
-    /// The last response.
+    /// The final response has been sent; expecting the result.
     Proof,
 }
 
-/// A login that is going on.
+/// An AUTH exchange in progress.
 #[derive(Debug)]
 pub(super) struct Login {
     credentials: Credentials,
@@ -53,19 +54,19 @@ pub(super) struct Login {
     step: Step,
 }
 
-/// What to do after an answer.
+/// What to do after a reply.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// Send this line. What it says is secret from the second word on.
+    /// Send this line. It may contain credentials and must be masked in logs.
     Send(String),
-    /// Logged in.
+    /// Authentication succeeded.
     Done,
-    /// The session cannot go on.
+    /// Authentication failed, and the session cannot continue.
     Failed(Failure),
 }
 
 impl Login {
-    /// Chooses a mechanism and gives the first line to send.
+    /// Chooses a mechanism and returns the first line to send.
     pub(super) fn start(
         credentials: Credentials,
         offered: &[String],
@@ -105,7 +106,8 @@ impl Login {
         match answer.code {
             235 => Progress::Done,
             334 => self.challenged(answer),
-            // The mechanism is not known after all, or too weak: RFC 4954 4 and 6.
+            // The mechanism is unsupported after all or too weak (RFC 4954 4 and 6), so try the
+            // next one.
             504 | 534 => match self.mechanisms.next() {
                 Some(next) => {
                     self.current = next;
@@ -158,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mechanism_is_the_safest_that_both_know() {
+    fn the_safest_common_mechanism_is_chosen() {
         let first = |offered: &[&str], clear| start(offered, clear).map(|(_, line)| line);
         assert_eq!(first(&["LOGIN", "PLAIN", "CRAM-MD5"], true).unwrap(), "AUTH CRAM-MD5");
         let plain = "AUTH PLAIN AHRpbQB0YW5zdGFhZnRhbnN0YWFm";
@@ -171,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn cram_md5_answers_the_challenge_of_the_rfc() {
+    fn cram_md5_matches_the_rfc_example() {
         let (mut login, _) = start(&["CRAM-MD5"], false).unwrap();
         let challenge = "PDE4OTYuNjk3MTcwOTUyQHBvc3RvZmZpY2UucmVzdG9uLm1jaS5uZXQ+";
         let proof = "dGltIGI5MTNhNjAyYzdlZGE3YTQ5NWI0ZTZlNzMzNGQzODkw";
@@ -181,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn login_gives_name_then_password() {
+    fn login_sends_the_user_name_then_the_password() {
         let (mut login, first) = start(&["LOGIN"], true).unwrap();
         assert_eq!(first, "AUTH LOGIN");
         let next = login.answered(&answer(334, "VXNlcm5hbWU6"));
@@ -194,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mechanism_that_is_refused_gives_way_to_the_next() {
+    fn a_rejected_mechanism_falls_back_to_the_next() {
         let (mut login, _) = start(&["CRAM-MD5", "LOGIN"], true).unwrap();
         let next = login.answered(&answer(504, "no"));
         assert_eq!(next, Progress::Send("AUTH LOGIN".to_owned()));

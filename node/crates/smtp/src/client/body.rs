@@ -1,41 +1,44 @@
-//! The bytes of a message as they go out: slices of what is stored, nothing copied.
+//! Zero-copy output of message data: yields slices of the stored message, with dot-stuffing for
+//! DATA.
 
 use bytes::Bytes;
 use memchr::memmem;
 
-/// Most bytes of a slice, and what is held back until the end is allowed.
+/// Maximum size of a slice. This much is also held back until the caller approves the end of the
+/// message.
 pub(super) const SLICE_BYTES: usize = 64 * 1024;
 
-/// A message on its way out, without its end.
+/// Yields the data of an outgoing message, excluding the end-of-data marker.
 #[derive(Debug)]
 pub(super) struct BodyWriter {
-    /// Fields that go before the message: whole lines, in the form in which they are sent.
+    /// Complete header lines to send before the message, already in wire format.
     head: Bytes,
     body: Bytes,
     at: usize,
     dotted: bool,
-    /// The message begins with a dot, which is still to be doubled.
+    /// Whether the message begins with a dot that has yet to be doubled.
     doubles_first: bool,
 }
 
 impl BodyWriter {
-    /// For DATA: lines that begin with a dot get another one (RFC 5321 4.5.2).
+    /// Creates a writer for DATA, which doubles the dot at the start of a line (RFC 5321 4.5.2).
     pub(super) fn dotted(head: Bytes, body: Bytes) -> Self {
         let doubles_first = body.starts_with(b".");
         Self { head: stuffed(head), body, at: 0, dotted: true, doubles_first }
     }
 
-    /// For BDAT: as it is.
+    /// Creates a writer for BDAT, which sends the data unchanged.
     pub(super) const fn plain(head: Bytes, body: Bytes) -> Self {
         Self { head, body, at: 0, dotted: false, doubles_first: false }
     }
 
-    /// True when what is left may only go out together with the end.
+    /// Whether only the final portion is left, which is held back until the end of the message is
+    /// approved.
     pub(super) fn is_at_end(&self) -> bool {
         self.body.len() - self.at <= SLICE_BYTES
     }
 
-    /// The next slice; none at the end of the message.
+    /// Returns the next slice, or `None` at the end of the message.
     pub(super) fn next(&mut self) -> Option<Bytes> {
         if !self.head.is_empty() {
             return Some(std::mem::take(&mut self.head));
@@ -48,17 +51,17 @@ impl BodyWriter {
             return None;
         }
         let limit = rest.len().min(SLICE_BYTES);
-        // Two bytes further, so that a line end that the slice cuts is seen.
+        // Search two bytes beyond the limit, to find a CRLF and dot that span the slice boundary.
         let searched = &rest[..rest.len().min(limit + 2)];
         let stuffed = if self.dotted { memmem::find(searched, b"\r\n.") } else { None };
         let length = stuffed.map_or(limit, |at| at + 3);
         let slice = self.body.slice(self.at..self.at + length);
-        // The dot belongs to this slice and to the next one: that doubles it.
+        // The dot ends this slice and also starts the next one, which doubles it.
         self.at += length - usize::from(stuffed.is_some());
         Some(slice)
     }
 
-    /// What ends a message sent by DATA.
+    /// The end-of-data marker for a message sent with DATA.
     pub(super) fn terminator(&self) -> Bytes {
         if self.body.is_empty() || self.body.ends_with(b"\r\n") {
             Bytes::from_static(b".\r\n")
@@ -68,7 +71,8 @@ impl BodyWriter {
     }
 }
 
-/// Lines that begin with a dot, as no usual field does, get another one.
+/// Dot-stuffs the prepended header fields. Normal fields do not begin with a dot, so this rarely
+/// copies.
 fn stuffed(head: Bytes) -> Bytes {
     const AT_LINE_START: &[u8] = b"\r\n.";
     if !head.starts_with(b".") && memmem::find(&head, AT_LINE_START).is_none() {
@@ -118,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slice_that_ends_in_a_line_end_does_not_lose_a_dot() {
+    fn dot_stuffing_works_across_slice_boundaries() {
         for before in SLICE_BYTES - 4..SLICE_BYTES + 2 {
             let mut body = vec![b'x'; before];
             body.extend_from_slice(b"\r\n.y\r\n");
@@ -129,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn bdat_changes_nothing() {
+    fn bdat_data_is_not_dot_stuffed() {
         let body = Bytes::from_static(b".\r\n.\r\n");
         let mut writer = BodyWriter::plain(Bytes::new(), body.clone());
         assert!(writer.is_at_end());
@@ -138,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_goes_first() {
+    fn prepended_fields_are_sent_first() {
         let (head, body) = (Bytes::from_static(b"A: 1\r\n"), Bytes::from_static(b".x\r\n"));
         for (mut writer, expected) in [
             (BodyWriter::plain(head.clone(), body.clone()), "A: 1\r\n.x\r\n"),
@@ -151,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn dots_in_a_head_are_doubled_like_others() {
+    fn prepended_fields_are_dot_stuffed() {
         for (head, expected) in [
             (".A: 1\r\n.B: 2\r\n", "..A: 1\r\n..B: 2\r\n"),
             ("A: 1\r\n.\r\n.\r\n", "A: 1\r\n..\r\n..\r\n"),

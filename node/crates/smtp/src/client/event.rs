@@ -1,40 +1,40 @@
-//! What a client tells its caller.
+//! Events that the SMTP client reports to its caller.
 
 #[cfg(doc)]
 use super::Client;
 use super::{Answer, Failure, Verdict};
 
-/// What the caller has to know or to decide.
+/// An event that informs the caller or asks it for a decision.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The server answered EHLO. Call [`Client::start_tls`] or [`Client::proceed`].
+    /// The server replied to EHLO. Call [`Client::start_tls`] or [`Client::proceed`].
     Hello,
-    /// The server refused STARTTLS; the session stands where it stood after EHLO.
+    /// The server rejected STARTTLS. The session is in the same state as after EHLO.
     TlsRefused(Answer),
     /// Do the TLS handshake, then call [`Client::tls_started`].
     StartTls,
     /// A message can be sent.
     Ready,
-    /// Only the last part of the message is left. Call [`Client::finish`], or drop the connection
-    /// and the message is not sent.
+    /// Only the last part of the message is left. Call [`Client::finish`] to send it, or drop the
+    /// connection to abort the message.
     Finishing,
-    /// The transaction is over: one verdict per recipient. [`Event::Ready`], [`Event::Next`] or
+    /// The transaction is over, with one result per recipient. [`Event::Ready`], [`Event::Next`] or
     /// [`Event::Failed`] follows.
     Done(Vec<Verdict>),
-    /// The transaction that [`Client::follow`] began is the one that events are about from now on.
+    /// From now on, events refer to the transaction that was pipelined with [`Client::follow`].
     Next,
-    /// The session is over. Drop the connection, after [`Client::quit`] if
-    /// [`Client::may_quit`].
+    /// The session has failed. Call [`Client::quit`] if [`Client::may_quit`] allows it, then drop
+    /// the connection.
     Failed(Failure),
-    /// The session is over in good order after [`Client::quit`].
+    /// The session has ended cleanly after [`Client::quit`].
     Closed,
 }
 
-/// A line of the dialogue. Secrets are masked.
+/// A line of the SMTP transcript. Secrets are masked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Line {
-    /// From the server.
+    /// A line received from the server.
     Received(String),
-    /// From here.
+    /// A line sent to the server.
     Sent(String),
 }

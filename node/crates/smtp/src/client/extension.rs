@@ -1,11 +1,11 @@
-//! What a server offers in its answer to EHLO.
+//! ESMTP extensions that a server advertises in its EHLO reply.
 
 use super::reply_parser::Answer;
 
-/// Words of extensions that are kept for the accounting row.
+/// Maximum number of extension keywords kept for the accounting row.
 const MAX_NAMES: usize = 40;
 
-/// The extensions of one answer to EHLO; nothing for an answer to HELO.
+/// The extensions in one EHLO reply. Empty after HELO.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extensions {
     /// `STARTTLS` (RFC 3207).
@@ -22,16 +22,16 @@ pub struct Extensions {
     pub dsn: bool,
     /// `REQUIRETLS` (RFC 8689).
     pub require_tls: bool,
-    /// `SIZE` (RFC 1870); 0 when no limit is given.
+    /// The limit given with `SIZE` (RFC 1870), or 0 if it is advertised without a limit.
     pub size: Option<u64>,
-    /// Mechanisms of `AUTH`, upper case.
+    /// The `AUTH` mechanisms, in upper case.
     pub auth: Vec<String>,
     /// All keywords in the order given, upper case, for `dlvEsmtpAvailable`.
     pub names: Vec<String>,
 }
 
 impl Extensions {
-    /// Reads the lines after the first, which is the server's name.
+    /// Parses an EHLO reply, skipping the first line, which holds the server's name.
     #[must_use]
     pub fn read(answer: &Answer) -> Self {
         let mut extensions = Self::default();
@@ -42,7 +42,8 @@ impl Extensions {
     }
 
     fn add(&mut self, line: &str) {
-        // `AUTH=LOGIN` is an old form that some servers offer beside or instead of the proper one.
+        // `AUTH=LOGIN` is an obsolete form that some servers advertise alongside or instead of the
+        // standard one.
         let mut words = line.split([' ', '=']).filter(|word| !word.is_empty());
         let Some(name) = words.next().map(str::to_ascii_uppercase) else { return };
         match name.as_str() {
@@ -73,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn keywords_are_read_in_any_case_and_order() {
+    fn keywords_are_parsed_in_any_case_and_order() {
         let e = read(&["STARTTLS", "size 1000", "pipelining", "AUTH PLAIN login", "XCLIENT NAME"]);
         assert!(!e.starttls, "the first line is the server's name");
         assert!(e.pipelining && !e.chunking);
@@ -83,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_forms_are_understood() {
+    fn non_standard_forms_are_parsed() {
         assert_eq!(read(&["x", "AUTH=LOGIN"]).auth, ["LOGIN"]);
         assert_eq!(read(&["x", "SIZE"]).size, Some(0));
         assert_eq!(read(&["x", "", "DSN"]).names, ["DSN"]);

@@ -1,4 +1,4 @@
-//! What can go wrong, with a session and with a recipient.
+//! Failures of an outbound SMTP session, and per-recipient results.
 
 use std::fmt;
 
@@ -7,33 +7,33 @@ use super::reply_parser::{Answer, AnswerError};
 /// What a session is waiting for or doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// For the greeting.
+    /// Waiting for the greeting.
     Greeting,
-    /// For the answer to EHLO or HELO.
+    /// Waiting for the reply to EHLO or HELO.
     Hello,
-    /// For the answer to STARTTLS.
+    /// Waiting for the reply to STARTTLS.
     StartTls,
-    /// For answers to AUTH.
+    /// Waiting for a reply in the AUTH exchange.
     Login,
-    /// For a message to send.
+    /// Waiting for a message to send.
     Idle,
-    /// For the answer to RSET.
+    /// Waiting for the reply to RSET.
     Reset,
-    /// For the answer to MAIL.
+    /// Waiting for the reply to MAIL.
     Mail,
-    /// For answers to RCPT.
+    /// Waiting for replies to RCPT.
     Rcpt,
-    /// For the answer to DATA.
+    /// Waiting for the reply to DATA.
     Data,
     /// Sending the message.
     Body,
-    /// For the answer to the end of the message.
+    /// Waiting for the reply to the end of the message.
     End,
-    /// For the answer to QUIT.
+    /// Waiting for the reply to QUIT.
     Quit,
 }
 
-/// As a phrase that follows "while".
+/// Formats the phase as a phrase that can follow "while".
 impl fmt::Display for Phase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -53,57 +53,57 @@ impl fmt::Display for Phase {
     }
 }
 
-/// Why a session ended.
+/// Why a session failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// The greeting was not 220.
     Greeting(Answer),
-    /// EHLO and HELO were refused.
+    /// The server rejected EHLO or HELO.
     Hello(Answer),
-    /// AUTH was refused.
+    /// The server rejected AUTH.
     Login(Answer),
-    /// Credentials are configured and the server offers no mechanism that may be used.
+    /// Credentials are configured, but the server offers no usable mechanism.
     NoMechanism {
-        /// It offered some that would show the password in clear.
+        /// Whether it offered mechanisms that would send the password in plaintext.
         needs_tls: bool,
     },
-    /// Bytes came between the answer to STARTTLS and the handshake: somebody may have put them
-    /// there before the encryption (CVE-2021-38371).
+    /// Data arrived between the STARTTLS reply and the handshake. An attacker may have injected it
+    /// before encryption began (CVE-2021-38371).
     Injected,
-    /// Code 421, at any time.
+    /// The server replied with 421, which it may do in any phase.
     ServiceClosed {
-        /// When.
+        /// The phase in which the reply arrived.
         phase: Phase,
-        /// The reply.
+        /// The 421 reply.
         answer: Answer,
     },
-    /// The connection ended or broke.
+    /// The connection was closed or failed.
     Closed {
-        /// When.
+        /// The phase in which the connection ended.
         phase: Phase,
-        /// What the system said; empty when the server closed it in order.
+        /// The system's error text, or empty if the server closed the connection in an orderly way.
         cause: String,
     },
-    /// No answer within the time allowed.
+    /// The server did not reply within the timeout.
     TimedOut(Phase),
-    /// Not SMTP, or an answer that nothing asked for.
+    /// The server's output could not be parsed as an SMTP reply.
     Garbled {
-        /// When.
+        /// The phase in which the output arrived.
         phase: Phase,
-        /// What was wrong.
+        /// The parse error.
         cause: AnswerError,
     },
-    /// An answer that makes no sense where it stands.
+    /// The server sent a reply that is not valid at this point of the session.
     Unexpected {
-        /// When.
+        /// The phase in which the reply arrived.
         phase: Phase,
-        /// The reply.
+        /// The unexpected reply.
         answer: Answer,
     },
 }
 
 impl Failure {
-    /// The reply that decided, if one did.
+    /// The reply that caused the failure, if there was one.
     #[must_use]
     pub const fn answer(&self) -> Option<&Answer> {
         match self {
@@ -121,7 +121,7 @@ impl Failure {
     }
 }
 
-/// A phrase for logs and notices.
+/// Formats the failure as a phrase for logs and DSNs.
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -149,34 +149,34 @@ impl fmt::Display for Failure {
     }
 }
 
-/// What a server cannot do that a message needs.
+/// A capability that a message needs and the server lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lack {
-    /// An address or a header needs SMTPUTF8, and it is not offered.
+    /// An address or header needs SMTPUTF8, which the server does not advertise.
     SmtpUtf8,
-    /// The sender demands REQUIRETLS, and it is not offered.
+    /// The sender demands REQUIRETLS, which the server does not advertise.
     RequireTls,
-    /// The message is larger than the limit of SIZE.
+    /// The message exceeds the server's SIZE limit.
     Size {
-        /// The limit.
+        /// The limit that the server advertised.
         limit_bytes: u64,
     },
 }
 
-/// How a transaction ended for one recipient.
+/// The result of a transaction for one recipient.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The server took responsibility.
+    /// The server accepted responsibility for the message.
     Accepted(Answer),
-    /// The server refused, in this phase.
+    /// The server rejected or deferred the recipient.
     Refused {
-        /// The command that was refused: Mail, Rcpt, Data or End.
+        /// The phase of the negative reply: `Mail`, `Rcpt`, `Data` or `End`.
         phase: Phase,
         /// The reply, 4xx or 5xx.
         answer: Answer,
     },
-    /// Nothing was sent: the server cannot take the message.
+    /// Nothing was sent, because the server lacks a capability that the message needs.
     Lacks(Lack),
-    /// The session failed before the server decided.
+    /// The session failed before the server gave a result for this recipient.
     Broken(Failure),
 }

@@ -1,4 +1,4 @@
-//! How a client behaves: what the configuration of a queue says that concerns the protocol.
+//! SMTP client options: the protocol-related settings from a queue's configuration.
 
 use std::time::Duration;
 
@@ -7,47 +7,47 @@ use convoy_config::settings::Credentials;
 
 use super::failure::Phase;
 
-/// RFC 5321 4.5.3.2, where no directive says otherwise.
+/// Timeouts from RFC 5321 4.5.3.2, for phases that no directive configures.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 const DATA_COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
-/// Nothing is lost when the answer to QUIT does not come.
+/// The QUIT timeout is short, because nothing is lost if the reply does not arrive.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Settings of one session.
+/// The options of one client session.
 #[derive(Clone, Debug)]
 pub struct Profile {
-    /// The name for EHLO.
+    /// The host name to send in EHLO.
     pub helo: String,
-    /// For AUTH.
+    /// The credentials for AUTH.
     pub credentials: Option<Credentials>,
-    /// PLAIN and LOGIN may be used without TLS.
+    /// Allow PLAIN and LOGIN without TLS.
     pub login_in_clear: bool,
-    /// Do not declare 8-bit messages as such.
+    /// Do not declare `BODY=8BITMIME` for 8-bit messages.
     pub ignore_eight_bit: bool,
     /// Do not use BDAT.
     pub ignore_chunking: bool,
-    /// One command at a time.
+    /// Send one command at a time, even if the server supports pipelining.
     pub ignore_pipelining: bool,
     /// Do not pass on DSN parameters.
     pub ignore_dsn: bool,
-    /// Wait for the greeting.
+    /// Timeout for the greeting.
     pub greeting_timeout: Duration,
-    /// Wait while a part of the message is sent.
+    /// Timeout for sending one slice of the message.
     pub send_timeout: Duration,
-    /// Wait for the answer to the end of the message.
+    /// Timeout for the reply to the end of the message.
     pub end_timeout: Duration,
-    /// Wait for the other lines of a reply, from its first one on.
+    /// Timeout for the remaining lines of a multi-line reply, counted from its first line.
     pub rest_timeout: Duration,
-    /// Behind a PIX firewall, the end of a message gets a packet of its own.
+    /// Behind a PIX firewall, send the end-of-data marker in a separate packet.
     pub spares_pix: bool,
-    /// Keep lines of the dialogue for [`super::Client::take_line`].
+    /// Record the SMTP transcript for [`super::Client::take_line`].
     pub keeps_dialogue: bool,
-    /// Keep replies for [`super::Client::take_reply`].
+    /// Record replies for [`super::Client::take_reply`].
     pub keeps_replies: bool,
 }
 
 impl Profile {
-    /// The profile that a queue's settings ask for.
+    /// Builds the options from a queue's settings.
     #[must_use]
     pub fn of(settings: &DomainSettings, helo: String) -> Self {
         Self {

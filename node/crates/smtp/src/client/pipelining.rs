@@ -1,4 +1,5 @@
-//! A message that begins before the one before it is answered.
+//! Pipelining across messages: starts the next transaction before the reply to the previous message
+//! arrives.
 
 use convoy_base::clock::Instant;
 
@@ -6,9 +7,9 @@ use super::transaction::{Course, Transaction};
 use super::{Client, Event, State};
 
 impl Client {
-    /// After [`Self::finish`]: sends the first commands of another message behind the end of this one,
-    /// in one group (RFC 2920 3.1). False when it has to wait for [`Event::Ready`] and
-    /// [`Self::send`].
+    /// Pipelines the first commands of the next message after the end of the current one (RFC 2920
+    /// 3.1). Call this after [`Self::finish`]. Returns false if that is not possible; the caller
+    /// must then wait for [`Event::Ready`] and use [`Self::send`].
     pub fn follow(&mut self, now: Instant, transaction: Transaction) -> bool {
         let State::End(_, None) = &self.state else { return false };
         if self.pix.holds_end() {
@@ -26,7 +27,7 @@ impl Client {
         true
     }
 
-    /// The message before it is answered: what comes now is about this one.
+    /// Makes the pipelined transaction the current one, once the previous message has its reply.
     pub(super) fn go_on_with(&mut self, now: Instant, next: Box<Course>) {
         self.events.push_back(Event::Next);
         self.state = State::Envelope(next);

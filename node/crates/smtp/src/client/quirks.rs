@@ -1,5 +1,5 @@
-//! What a few servers need: time for replies that come line by line, an end of the session where they
-//! answer too early, and care for the firewalls that stand before them.
+//! Workarounds for unusual servers: slow multi-line replies, replies before the end of the message,
+//! and Cisco PIX firewalls.
 
 use bytes::Bytes;
 use convoy_base::clock::Instant;
@@ -7,40 +7,41 @@ use convoy_base::clock::Instant;
 use super::transaction::Course;
 use super::{Answer, Client, Event, Failure, Phase, State};
 
-/// PIX firewalls put asterisks in the place of most letters of a greeting.
+/// Minimum number of asterisks that identifies a greeting masked by a PIX firewall, which replaces
+/// most characters with them.
 const MASKED_MIN: usize = 10;
 
-/// A PIX firewall of Cisco's between us and the server.
+/// State of the workaround for a Cisco PIX firewall in front of the server.
 #[derive(Debug, Default)]
 pub(super) struct Pix {
     is_there: bool,
-    /// The end of a message, which goes out when all before it has.
+    /// The end-of-data marker, held back until all earlier data has been written.
     held: Option<Bytes>,
 }
 
 impl Pix {
-    /// Does the end of a message wait for its packet?
+    /// Whether the end-of-data marker is being held back for a separate packet.
     pub(super) const fn holds_end(&self) -> bool {
         self.held.is_some()
     }
 }
 
 impl Client {
-    /// Does the greeting show a PIX firewall?
+    /// Whether the greeting indicates a PIX firewall.
     #[must_use]
     pub const fn is_behind_pix(&self) -> bool {
         self.pix.is_there
     }
 
-    /// The server is ready for us.
+    /// Handles a positive greeting: detects a PIX firewall and sends EHLO.
     pub(super) fn greeted(&mut self, now: Instant, answer: &Answer) {
         let asterisks = answer.lines.iter().map(|line| line.matches('*').count()).sum::<usize>();
         self.pix.is_there = asterisks >= MASKED_MIN;
         self.hello(now);
     }
 
-    /// Sends the end of a message: behind a PIX firewall when all before it is on its way, so that it has
-    /// a packet of its own.
+    /// Queues the end-of-data marker. Behind a PIX firewall it is held back until all earlier data
+    /// is written, so that it gets its own packet.
     pub(super) fn end_with(&mut self, end: Bytes) {
         let waits = self.pix.is_there && self.profile.spares_pix && !self.out.is_empty();
         if waits {
@@ -50,15 +51,16 @@ impl Client {
         }
     }
 
-    /// What was handed out is on its way: the end of the message may follow, if that is all of it.
+    /// Releases the held-back end-of-data marker, if all earlier data of the message has been
+    /// written.
     pub(super) fn let_end_follow(&mut self) {
         if matches!(self.state, State::End(..)) && self.out.is_empty() {
             self.out.extend(self.pix.held.take());
         }
     }
 
-    /// A server that answers before the message has ended refuses it; nobody knows where the two
-    /// sides stand after that.
+    /// Handles a reply that arrives before the end of the message. The message counts as not
+    /// accepted, and the session ends because the two sides are out of sync.
     pub(super) fn answered_early(&mut self, course: Course, answer: Answer) {
         let failure = Failure::Unexpected { phase: Phase::Body, answer: answer.clone() };
         let verdicts = if answer.is_transient() || answer.is_permanent() {
@@ -70,7 +72,8 @@ impl Client {
         self.fail(failure);
     }
 
-    /// A server that has sent the first line of a reply has some time for the others.
+    /// Starts the timeout for the remaining lines once the first line of a multi-line reply has
+    /// arrived.
     pub(super) fn await_rest(&mut self, now: Instant) {
         let is_awaited = self.deadline.is_some() && !matches!(self.state, State::Quit);
         if self.reader.has_begun() && is_awaited {

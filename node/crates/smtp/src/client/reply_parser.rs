@@ -1,58 +1,62 @@
-//! What a server answers: replies of one or more lines (RFC 5321 4.2), read from a stream whose
-//! sender is not trusted.
+//! SMTP reply parser: reads single-line and multi-line replies (RFC 5321 4.2) from an untrusted
+//! server.
 
 use std::borrow::Cow;
 use std::fmt;
 
 use crate::reply::Enhanced;
 
-/// Bytes of one line. RFC 5321 4.5.3.1.5 says 512; servers that write more are in use.
+/// Maximum bytes of one reply line. RFC 5321 4.5.3.1.5 allows 512, but some real servers send more.
 const MAX_LINE_BYTES: usize = 4096;
-/// Lines of one reply.
+/// Maximum lines of one reply.
 const MAX_LINES: usize = 100;
-/// Bytes of one reply.
+/// Maximum bytes of one reply.
 const MAX_BYTES: usize = 8192;
-/// Characters of [`Answer`]'s text form: it is kept in the queue and in accounting rows.
+/// Maximum characters in the display form of a [`RemoteReply`], which is stored in the queue and in
+/// accounting rows.
 const MAX_TEXT_CHARS: usize = 1000;
 
-/// A complete reply.
+/// A complete reply from a remote server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// The three-digit code, 200 to 599.
     pub code: u16,
-    /// The enhanced code at the start of the first line, when its class agrees with `code`.
+    /// The enhanced status code at the start of the first line, if its class matches `code`.
     pub enhanced: Option<Enhanced>,
-    /// Texts after the code, enhanced codes included; at least one. Printable, and UTF-8.
+    /// The text of each line after the reply code, including any enhanced status code. There is at
+    /// least one line, and all are printable UTF-8.
     pub lines: Vec<String>,
 }
 
 impl Answer {
-    /// `2xx`.
+    /// Whether the code is `2xx`.
     #[must_use]
     pub const fn is_positive(&self) -> bool {
         self.code / 100 == 2
     }
 
-    /// `4xx`.
+    /// Whether the code is `4xx`.
     #[must_use]
     pub const fn is_transient(&self) -> bool {
         self.code / 100 == 4
     }
 
-    /// `5xx`.
+    /// Whether the code is `5xx`.
     #[must_use]
     pub const fn is_permanent(&self) -> bool {
         self.code / 100 == 5
     }
 
-    /// The server ends the session (RFC 5321 4.2.3).
+    /// Whether the code is 421, which means that the server is closing the session (RFC 5321
+    /// 4.2.3).
     #[must_use]
     pub const fn closes_service(&self) -> bool {
         self.code == 421
     }
 }
 
-/// Code first, lines joined by blanks; an enhanced code that repeats is written once.
+/// Formats the code followed by the lines, joined by spaces. A repeated enhanced status code is
+/// written only once.
 impl fmt::Display for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let repeated = self.enhanced.filter(|_| self.lines.len() > 1);
@@ -76,46 +80,47 @@ impl fmt::Display for Answer {
     }
 }
 
-/// The stream is not one of SMTP replies, or too much of one.
+/// The server's output is not a valid SMTP reply or exceeds a size limit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AnswerError {
-    /// No line end within the limit.
+    /// A line exceeds the length limit.
     #[error("a reply line is too long")]
     LineTooLong,
-    /// Too many lines or bytes.
+    /// The reply has too many lines or bytes.
     #[error("a reply is too long")]
     TooLong,
-    /// A line does not begin with a code from 200 to 599 and a blank or hyphen.
+    /// A line does not begin with a code from 200 to 599 followed by a space or hyphen.
     #[error("not an SMTP reply: {0}")]
     NotAReply(String),
 }
 
-/// Collects bytes into replies.
+/// An incremental parser that assembles bytes into replies.
 #[derive(Debug, Default)]
 pub(super) struct AnswerReader {
     line: Vec<u8>,
     code: Option<u16>,
     lines: Vec<String>,
     size_bytes: usize,
-    /// Somebody has heard that the reply has begun.
+    /// Whether `has_begun` has already returned true for the current reply.
     is_told: bool,
 }
 
 impl AnswerReader {
-    /// Has a reply begun whose last line is still to come? That is told once.
+    /// Whether a multi-line reply has begun but is not complete. Returns true only once per reply.
     pub(super) fn has_begun(&mut self) -> bool {
         !self.lines.is_empty() && !std::mem::replace(&mut self.is_told, true)
     }
 
-    /// Takes bytes from the front of `input` until a reply is complete or `input` is empty.
+    /// Consumes bytes from the front of `input` until a reply is complete or `input` is empty.
     ///
     /// # Errors
     ///
-    /// When a limit is passed or the bytes are no reply. The stream cannot be read on.
+    /// Fails if a limit is exceeded or the input is not a reply. The stream cannot be parsed
+    /// further after that.
     pub(super) fn read(&mut self, input: &mut &[u8]) -> Result<Option<Answer>, AnswerError> {
         while let Some(line) = self.next_line(input)? {
             let line = without_end(&line);
-            // Some servers have empty lines between their replies.
+            // Some servers send empty lines between replies.
             if line.is_empty() && self.size_bytes <= MAX_BYTES {
                 continue;
             }
@@ -126,7 +131,8 @@ impl AnswerReader {
         Ok(None)
     }
 
-    /// A line with its end. It is only copied when it comes in pieces.
+    /// Returns the next line, including its line ending. The line is copied only if it arrives in
+    /// pieces.
     fn next_line<'i>(
         &mut self,
         input: &mut &'i [u8],
@@ -153,8 +159,8 @@ impl AnswerReader {
     fn add(&mut self, line: &[u8]) -> Result<Option<Answer>, AnswerError> {
         let (code, last, text) =
             split(line).ok_or_else(|| AnswerError::NotAReply(visible(line, 80)))?;
-        // The last code counts. Postfix begins a greeting before it looks the client up, and refuses it
-        // in the same reply: what it said before that means nothing any more.
+        // The last line's code wins. Postfix begins its greeting before it looks up the client, and
+        // may then reject it in the same reply, which makes the earlier lines irrelevant.
         if self.code.is_some_and(|earlier| earlier / 100 != code / 100) {
             self.lines.clear();
         }
@@ -174,13 +180,13 @@ impl AnswerReader {
     }
 }
 
-/// A bare LF ends a line too: the server has no message to smuggle.
+/// Strips the line ending. A bare LF is accepted, since SMTP smuggling does not apply to replies.
 fn without_end(line: &[u8]) -> &[u8] {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     line.strip_suffix(b"\r").unwrap_or(line)
 }
 
-/// Code, whether the line is the last one, and its text.
+/// Splits a reply line into its code, whether it is the last line, and its text.
 fn split(line: &[u8]) -> Option<(u16, bool, &[u8])> {
     let (digits, rest) = line.split_at_checked(3)?;
     let code = std::str::from_utf8(digits).ok()?.parse().ok()?;
@@ -195,7 +201,8 @@ fn split(line: &[u8]) -> Option<(u16, bool, &[u8])> {
     }
 }
 
-/// The enhanced code at the start of a line (RFC 2034 4): its class is that of the reply code.
+/// Parses the enhanced status code at the start of a line (RFC 2034 4). Its class must match the
+/// reply code.
 fn enhanced(code: u16, line: &str) -> Option<Enhanced> {
     let word = line.split_whitespace().next()?;
     let mut parts = word.split('.');
@@ -209,7 +216,8 @@ fn enhanced(code: u16, line: &str) -> Option<Enhanced> {
     (agrees && parts.next().is_none()).then_some(Enhanced(class, number(subject)?, number(detail)?))
 }
 
-/// Text without anything that could end a line or move a cursor.
+/// Truncates the text and replaces control characters, which could end a line or move the terminal
+/// cursor.
 fn visible(bytes: &[u8], max_chars: usize) -> String {
     let text = String::from_utf8_lossy(bytes);
     if text.len() <= max_chars && text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
@@ -234,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_are_read_whatever_their_form() {
+    fn replies_in_various_forms_are_parsed() {
         fn check(input: &str, code: u16, enhanced: Option<Enhanced>, text: &str) {
             let answer = read(input.as_bytes()).unwrap().unwrap();
             assert_eq!((answer.code, answer.enhanced), (code, enhanced), "{input:?}");
@@ -263,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_reply_is_refused() {
+    fn invalid_and_oversized_replies_are_rejected() {
         fn check(input: &[u8], expected: &AnswerError) {
             assert_eq!(read(input).unwrap_err(), *expected);
         }
@@ -282,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_join_and_the_next_reply_stays() {
+    fn split_input_is_joined_and_the_next_reply_is_left_unread() {
         let mut reader = AnswerReader::default();
         let mut input: &[u8] = b"250-on";
         assert_eq!(reader.read(&mut input), Ok(None));

@@ -45,7 +45,7 @@ fn transaction(recipients: &[&str], body: &str) -> Transaction {
     }
 }
 
-/// A client and a script: what the server says, what must be sent, what must be told.
+/// A scripted session: feeds server replies to a client and asserts its output and events.
 struct Talk {
     client: Client,
     now: Instant,
@@ -57,7 +57,7 @@ impl Talk {
         Self { client: Client::new(profile, now), now }
     }
 
-    /// Greeted, and EHLO answered with these extensions.
+    /// A session after the greeting and an EHLO reply with these extensions.
     fn hello(profile: Profile, extensions: &str) -> Self {
         let mut talk = Self::new(profile);
         talk.server("220 mx.example ESMTP").sends("EHLO mta.example\r\n");
@@ -67,7 +67,7 @@ impl Talk {
         talk
     }
 
-    /// Ready for a message.
+    /// A session that is ready to send a message.
     fn ready(profile: Profile, extensions: &str) -> Self {
         let mut talk = Self::hello(profile, extensions);
         talk.client.proceed(talk.now);
@@ -101,7 +101,7 @@ impl Talk {
         self
     }
 
-    /// Sends what there is, whatever it is; gives its size.
+    /// Drains the client's output without checking it, and returns its size.
     fn take(&mut self) -> usize {
         std::iter::from_fn(|| self.client.transmit(self.now)).map(|bytes| bytes.len()).sum()
     }
@@ -112,7 +112,7 @@ impl Talk {
         self
     }
 
-    /// Can still say QUIT, and does.
+    /// Asserts that the session can still end cleanly with QUIT.
     fn leaves(&mut self) -> &mut Self {
         self.client.quit(self.now);
         self.sends("QUIT\r\n").server("221 bye").tells(&[Event::Closed])
@@ -143,7 +143,7 @@ fn refused(phase: Phase, text: &str) -> Verdict {
 }
 
 #[test]
-fn a_message_goes_one_command_at_a_time_without_pipelining() {
+fn commands_are_sent_one_at_a_time_without_pipelining() {
     let mut talk = Talk::ready(profile(), "");
     talk.send(transaction(&["b@x.example"], "S: 1\r\n\r\n.dot\r\n"));
     talk.sends("MAIL FROM:<a@client.example>\r\n");
@@ -157,7 +157,7 @@ fn a_message_goes_one_command_at_a_time_without_pipelining() {
 }
 
 #[test]
-fn a_group_is_one_write_and_each_recipient_has_its_own_result() {
+fn pipelined_commands_are_one_write_and_each_recipient_has_its_own_result() {
     let mut talk = Talk::ready(profile(), "PIPELINING SIZE_1000");
     talk.send(transaction(&["b@x.example", "c@x.example", "d@x.example"], "hello\r\n"));
     talk.sends(
@@ -176,15 +176,15 @@ fn a_group_is_one_write_and_each_recipient_has_its_own_result() {
 }
 
 #[test]
-fn the_next_message_begins_behind_the_end_of_this_one() {
+fn the_next_message_is_pipelined_after_the_end_of_data() {
     let mut talk = Talk::ready(profile(), "PIPELINING");
     let next = || transaction(&["c@x.example"], "two\r\n");
-    assert!(!talk.client.follow(talk.now, next()), "there is nothing to follow");
+    assert!(!talk.client.follow(talk.now, next()), "no message is in progress to pipeline after");
     talk.send(transaction(&["b@x.example"], "one\r\n")).take();
     talk.raw("250 ok\r\n250 ok\r\n354 go\r\n").sends("").tells(&[Event::Finishing]);
     talk.client.finish(talk.now);
     assert!(talk.client.follow(talk.now, next()));
-    assert!(!talk.client.follow(talk.now, next()), "one is enough");
+    assert!(!talk.client.follow(talk.now, next()), "only one message can be pipelined");
     talk.sends("one\r\n.\r\nMAIL FROM:<a@client.example>\r\nRCPT TO:<c@x.example>\r\nDATA\r\n");
     assert!(!talk.client.may_quit());
     talk.raw("250 first\r\n250 ok\r\n250 ok\r\n354 go\r\n");
@@ -194,7 +194,7 @@ fn the_next_message_begins_behind_the_end_of_this_one() {
 }
 
 #[test]
-fn a_server_that_leaves_after_a_message_has_taken_it_and_not_the_next_one() {
+fn a_close_after_accepting_a_message_fails_only_the_pipelined_next_one() {
     let begin = |extensions| {
         let mut talk = Talk::ready(profile(), extensions);
         talk.send(transaction(&["b@x.example"], "one\r\n")).take();
@@ -217,12 +217,12 @@ fn a_server_that_leaves_after_a_message_has_taken_it_and_not_the_next_one() {
     talk.client.connection_closed("");
     let closed = Failure::Closed { phase: Phase::End, cause: String::new() };
     talk.tells(&[Event::Done(vec![Verdict::Broken(closed.clone())]), Event::Failed(closed)]);
-    assert!(!begin("").1, "commands go one by one");
+    assert!(!begin("").1, "the server does not support pipelining");
 }
 
 #[test]
-fn refusals_count_for_nobody_when_an_answer_is_out_of_place() {
-    // The server has refused the first message twice.
+fn rejections_are_discarded_when_replies_are_out_of_sync() {
+    // The server sends two rejections for the first message.
     let mut talk = Talk::ready(profile(), "PIPELINING");
     talk.send(transaction(&["b@x.example"], "one\r\n")).take();
     talk.raw("250 ok\r\n250 ok\r\n354 go\r\n").take();
@@ -238,7 +238,7 @@ fn refusals_count_for_nobody_when_an_answer_is_out_of_place() {
         Event::Failed(lost),
     ]);
 
-    // It answers MAIL twice, and nobody knows which recipient it means.
+    // The server replies to MAIL twice, so it is unclear which recipient the rejection refers to.
     let mut talk = Talk::ready(profile(), "PIPELINING");
     talk.send(transaction(&["b@x.example", "c@x.example", "d@x.example"], "x\r\n")).take();
     talk.raw("250 ok\r\n250 ok\r\n550 5.1.1 unknown\r\n250 ok\r\n250 ok\r\n354 go\r\n");
@@ -248,7 +248,7 @@ fn refusals_count_for_nobody_when_an_answer_is_out_of_place() {
 }
 
 #[test]
-fn nobody_accepted_but_data_is_ends_an_empty_message() {
+fn an_empty_message_is_sent_if_data_is_accepted_without_recipients() {
     let mut talk = Talk::ready(profile(), "PIPELINING");
     talk.send(transaction(&["b@x.example"], "hello\r\n"));
     talk.sends("MAIL FROM:<a@client.example>\r\nRCPT TO:<b@x.example>\r\nDATA\r\n");
@@ -258,7 +258,7 @@ fn nobody_accepted_but_data_is_ends_an_empty_message() {
 }
 
 #[test]
-fn a_refused_sender_refuses_all_and_needs_no_reset() {
+fn a_rejected_sender_fails_all_recipients_and_needs_no_reset() {
     let mut talk = Talk::ready(profile(), "PIPELINING");
     talk.send(transaction(&["b@x.example", "c@x.example"], "hello\r\n"));
     talk.raw("550 5.7.1 no\r\n503 order\r\n503 order\r\n503 order\r\n");
@@ -280,7 +280,7 @@ fn a_transaction_that_is_left_open_is_reset_before_the_next() {
 }
 
 #[test]
-fn a_refused_message_refuses_all_that_were_taken() {
+fn a_rejected_message_fails_all_accepted_recipients() {
     let mut talk = Talk::ready(profile(), "PIPELINING");
     talk.send(transaction(&["b@x.example", "c@x.example"], "hello\r\n"));
     talk.raw("250 ok\r\n250 ok\r\n550 5.1.1 no\r\n354 go\r\n");
@@ -292,7 +292,7 @@ fn a_refused_message_refuses_all_that_were_taken() {
 }
 
 #[test]
-fn data_refused_is_the_result_of_all_that_were_taken() {
+fn a_rejected_data_command_fails_all_accepted_recipients() {
     let mut talk = Talk::ready(profile(), "PIPELINING");
     talk.send(transaction(&["b@x.example"], "hello\r\n"));
     talk.raw("250 ok\r\n250 ok\r\n451 4.3.0 later\r\n");
@@ -301,7 +301,7 @@ fn data_refused_is_the_result_of_all_that_were_taken() {
 }
 
 #[test]
-fn bdat_sends_the_message_as_it_is() {
+fn bdat_sends_the_message_unchanged() {
     let mut talk = Talk::ready(profile(), "PIPELINING CHUNKING 8BITMIME");
     talk.send(transaction(&["b@x.example"], ".d\u{fc}\r\n"));
     talk.sends("MAIL FROM:<a@client.example> BODY=8BITMIME\r\nRCPT TO:<b@x.example>\r\n");
@@ -312,7 +312,7 @@ fn bdat_sends_the_message_as_it_is() {
 }
 
 #[test]
-fn a_head_goes_before_the_message_and_counts_in_its_size() {
+fn prepended_fields_precede_the_message_and_count_towards_its_size() {
     let head = Bytes::from_static(b"A: 1\r\n");
     let signed = || Transaction { head: head.clone(), ..transaction(&["b@x.example"], ".d\r\n") };
     let mut talk = Talk::ready(profile(), "PIPELINING CHUNKING SIZE_100");
@@ -332,7 +332,7 @@ fn a_head_goes_before_the_message_and_counts_in_its_size() {
 }
 
 #[test]
-fn a_large_message_comes_in_slices_and_its_end_waits() {
+fn a_large_message_is_sliced_and_its_end_waits_for_approval() {
     let mut talk = Talk::ready(profile(), "");
     let body = "0123456\r\n".repeat(20_000);
     talk.send(transaction(&["b@x.example"], &body));
@@ -349,7 +349,7 @@ fn a_large_message_comes_in_slices_and_its_end_waits() {
 }
 
 #[test]
-fn what_the_server_lacks_bounces_without_a_word() {
+fn a_missing_server_capability_fails_the_message_without_any_command() {
     fn check(extensions: &str, to: &str, body: &str, smtputf8: bool, expected: Option<Lack>) {
         let mut talk = Talk::ready(profile(), extensions);
         talk.send(Transaction { smtputf8, ..transaction(&[to], body) });
@@ -376,7 +376,7 @@ fn what_the_server_lacks_bounces_without_a_word() {
 }
 
 #[test]
-fn a_header_counts_as_it_is_sent_and_the_text_behind_it_is_none() {
+fn only_the_header_as_sent_decides_whether_smtputf8_is_needed() {
     for (smtputf8, extensions, head, body, expected) in [
         (true, "8BITMIME", "S: x\r\n\r\n", "gr\u{fc}n\r\n\r\n", None),
         (true, "8BITMIME", "S: gr\u{fc}n\r\n\r\n", "x\r\n", Some(Lack::SmtpUtf8)),
@@ -394,7 +394,7 @@ fn a_header_counts_as_it_is_sent_and_the_text_behind_it_is_none() {
 }
 
 #[test]
-fn requiretls_goes_to_servers_that_offer_it_and_to_no_others() {
+fn requiretls_mail_goes_only_to_servers_that_support_it() {
     let wanted = || {
         let mut wanted = transaction(&["b@x.example"], "x\r\n");
         wanted.require_tls = true;
@@ -417,7 +417,7 @@ fn one_recipient_that_needs_utf8_does_not_stop_the_others() {
 }
 
 #[test]
-fn a_server_without_smtputf8_knows_domains_by_their_a_labels() {
+fn domains_are_sent_as_a_labels_to_servers_without_smtputf8() {
     for (extensions, mail, domain) in [
         ("PIPELINING", "MAIL FROM:<a@xn--bcher-kva.example>", "xn--bcher-kva.example"),
         (
@@ -434,7 +434,7 @@ fn a_server_without_smtputf8_knows_domains_by_their_a_labels() {
 }
 
 #[test]
-fn local_parts_with_dots_out_of_place_are_sent_in_quotes() {
+fn local_parts_with_stray_dots_are_quoted() {
     let mut wanted =
         transaction(&["b..c@x.example", "b.@x.example", "\"b..c\"@x.example"], "x\r\n");
     wanted.sender = ReversePath::parse("news-b..c=x.example@client.example").unwrap();
@@ -469,7 +469,7 @@ fn dsn_parameters_are_passed_on_when_offered() {
 }
 
 #[test]
-fn ehlo_refused_is_helo() {
+fn a_rejected_ehlo_falls_back_to_helo() {
     let mut talk = Talk::new(profile());
     talk.multi_line(220, &["mx", "welcome"]).sends("EHLO mta.example\r\n");
     talk.server("502 what?").sends("HELO mta.example\r\n");
@@ -478,7 +478,7 @@ fn ehlo_refused_is_helo() {
 }
 
 #[test]
-fn tls_starts_afresh() {
+fn starttls_discards_the_earlier_extensions() {
     let mut talk = Talk::hello(profile(), "STARTTLS PIPELINING CHUNKING");
     talk.client.start_tls(talk.now);
     talk.sends("STARTTLS\r\n").server("220 go").tells(&[Event::StartTls]);
@@ -491,7 +491,7 @@ fn tls_starts_afresh() {
 }
 
 #[test]
-fn a_byte_between_the_answer_to_starttls_and_the_handshake_ends_the_session() {
+fn data_between_the_starttls_reply_and_the_handshake_ends_the_session() {
     for injected in ["250 fake\r\n", "2", "\r"] {
         let mut talk = Talk::hello(profile(), "STARTTLS");
         talk.client.start_tls(talk.now);
@@ -501,7 +501,7 @@ fn a_byte_between_the_answer_to_starttls_and_the_handshake_ends_the_session() {
 }
 
 #[test]
-fn starttls_refused_leaves_the_session_as_it_was() {
+fn a_rejected_starttls_leaves_the_session_usable() {
     let mut talk = Talk::hello(profile(), "STARTTLS PIPELINING");
     talk.client.start_tls(talk.now);
     talk.sends("STARTTLS\r\n").server("454 4.7.0 not now");
@@ -512,7 +512,7 @@ fn starttls_refused_leaves_the_session_as_it_was() {
 }
 
 #[test]
-fn login_needs_tls_or_leave() {
+fn plain_auth_needs_tls_unless_explicitly_allowed() {
     let credentials = Some(Credentials { username: "u".to_owned(), password: "geheim".to_owned() });
     let with = || Profile { credentials: credentials.clone(), ..profile() };
     let mut talk = Talk::hello(with(), "AUTH_PLAIN");
@@ -539,7 +539,7 @@ fn login_needs_tls_or_leave() {
 }
 
 #[test]
-fn a_refused_session_ends_in_good_order() {
+fn a_refused_session_still_ends_with_quit() {
     let mut talk = Talk::new(profile());
     let refusal = answer("554 5.7.1 not you");
     talk.server("554 5.7.1 not you").tells(&[Event::Failed(Failure::Greeting(refusal))]).leaves();
@@ -551,7 +551,7 @@ fn a_refused_session_ends_in_good_order() {
 }
 
 #[test]
-fn code_421_ends_the_session_wherever_it_comes() {
+fn a_421_reply_ends_the_session_in_any_phase() {
     let closing = |phase| Failure::ServiceClosed { phase, answer: answer("421 4.3.2 bye") };
     let failed = |phase| Event::Failed(closing(phase));
     Talk::new(profile()).server("421 4.3.2 bye").tells(&[failed(Phase::Greeting)]);
@@ -567,7 +567,7 @@ fn code_421_ends_the_session_wherever_it_comes() {
 }
 
 #[test]
-fn a_lost_connection_leaves_what_was_decided() {
+fn a_lost_connection_keeps_the_results_already_decided() {
     let mut talk = Talk::ready(profile(), "PIPELINING");
     talk.send(transaction(&["b@x.example", "c@x.example"], "x\r\n"));
     talk.raw("250 ok\r\n550 no\r\n250 ok\r\n354 go\r\n");
@@ -578,7 +578,7 @@ fn a_lost_connection_leaves_what_was_decided() {
 }
 
 #[test]
-fn an_answer_before_the_end_of_the_message_refuses_it_and_ends_the_session() {
+fn a_reply_before_the_end_of_data_rejects_the_message_and_ends_the_session() {
     let mut talk = Talk::ready(profile(), "PIPELINING");
     talk.send(transaction(&["b@x.example"], "x\r\n"));
     talk.raw("250 ok\r\n250 ok\r\n354 go\r\n552 5.3.4 too big\r\n");
@@ -588,7 +588,7 @@ fn an_answer_before_the_end_of_the_message_refuses_it_and_ends_the_session() {
 }
 
 #[test]
-fn every_wait_has_an_end() {
+fn every_phase_has_a_timeout() {
     let mut talk = Talk::new(profile());
     let wait = |talk: &Talk| talk.client.deadline().unwrap() - talk.now;
     assert_eq!(wait(&talk), Duration::from_secs(300));
@@ -596,7 +596,7 @@ fn every_wait_has_an_end() {
     talk.tells(&[Event::Hello]);
     talk.client.proceed(talk.now);
     talk.tells(&[Event::Ready]);
-    assert_eq!(talk.client.deadline(), None, "how long to stay idle is the caller's choice");
+    assert_eq!(talk.client.deadline(), None, "the caller chooses the idle timeout");
     talk.send(transaction(&["b@x.example"], "x\r\n"));
     assert_eq!(wait(&talk), Duration::from_secs(300));
     talk.raw("250 ok\r\n").take();
@@ -616,7 +616,7 @@ fn every_wait_has_an_end() {
 }
 
 #[test]
-fn a_flood_and_nonsense_end_the_session() {
+fn oversized_malformed_or_unexpected_replies_end_the_session() {
     let mut talk = Talk::new(profile());
     talk.raw(&"220-x\r\n".repeat(200));
     let garbled = Failure::Garbled { phase: Phase::Greeting, cause: AnswerError::TooLong };
@@ -637,7 +637,7 @@ fn a_flood_and_nonsense_end_the_session() {
 }
 
 #[test]
-fn a_transcript_cut_at_every_byte_ends_the_same() {
+fn input_split_at_every_byte_gives_the_same_output() {
     let server =
         "220 mx\r\n|250-mx\r\n250 PIPELINING\r\n|250 ok\r\n250 ok\r\n354 go\r\n|250 ok\r\n";
     let run = |pieces: &[&str]| {
@@ -688,28 +688,28 @@ fn sending_a_message_costs_no_more_than_it_did() {
 }
 
 #[test]
-fn a_reply_of_several_lines_has_some_time_for_the_others() {
+fn a_multi_line_reply_has_a_timeout_for_its_remaining_lines() {
     let mut talk = Talk::new(profile());
     let wait = |talk: &Talk| talk.client.deadline().unwrap() - talk.now;
     talk.raw("220-mx.ex");
-    assert_eq!(wait(&talk), Duration::from_secs(300), "no line has come");
+    assert_eq!(wait(&talk), Duration::from_secs(300), "no complete line has arrived");
     talk.raw("ample\r\n220-");
     assert_eq!(wait(&talk), Duration::from_secs(60));
     talk.now += Duration::from_secs(59);
     talk.raw("one\r\n220-two\r\n");
-    assert_eq!(wait(&talk), Duration::from_secs(1), "it is for all lines together");
+    assert_eq!(wait(&talk), Duration::from_secs(1), "one timeout covers all remaining lines");
     talk.client.expire(talk.now + Duration::from_secs(1));
     talk.tells(&[Event::Failed(Failure::TimedOut(Phase::Greeting))]);
 
     let mut talk = Talk::new(profile());
     talk.raw("220-one\r\n220 two\r\n").sends("EHLO mta.example\r\n");
-    assert_eq!(wait(&talk), Duration::from_secs(300), "the next reply has its own time");
+    assert_eq!(wait(&talk), Duration::from_secs(300), "the next reply gets a fresh timeout");
     talk.raw("250-one\r\n");
     assert_eq!(wait(&talk), Duration::from_secs(60));
 }
 
 #[test]
-fn behind_a_pix_firewall_the_end_of_a_message_goes_on_its_own() {
+fn behind_a_pix_firewall_the_end_of_data_is_sent_separately() {
     let masked = "220 ****************2*****0*****";
     for (greeting, spares_pix, is_pix, first, then) in [
         (masked, true, true, "hello\r\n", ".\r\n"),
@@ -726,7 +726,7 @@ fn behind_a_pix_firewall_the_end_of_a_message_goes_on_its_own() {
         talk.client.finish(talk.now);
         if !then.is_empty() {
             let next = transaction(&["c@x.example"], "hello\r\n");
-            assert!(!talk.client.follow(talk.now, next), "it would come before the end");
+            assert!(!talk.client.follow(talk.now, next), "pipelined commands would overtake the end of data");
         }
         talk.sends(first);
         talk.client.transmitted(talk.now);
@@ -738,7 +738,7 @@ fn behind_a_pix_firewall_the_end_of_a_message_goes_on_its_own() {
 }
 
 #[test]
-fn an_answer_while_the_end_of_a_message_is_held_back_ends_the_session() {
+fn a_reply_while_the_end_of_data_is_held_back_ends_the_session() {
     let mut talk = Talk::new(profile());
     talk.server("220 ****************").sends("EHLO mta.example\r\n");
     talk.multi_line(250, &["mx.example", "PIPELINING"]).tells(&[Event::Hello]);

@@ -1,4 +1,4 @@
-//! One message on its way to one server: MAIL, RCPT and DATA or BDAT, and who was accepted.
+//! One outbound mail transaction: MAIL, RCPT and DATA or BDAT, and the result for each recipient.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -14,30 +14,31 @@ use super::options::Profile;
 use super::reply_parser::Answer;
 use crate::xtext;
 
-/// Room for a command of usual length, and for the commands of a message to one recipient.
+/// Initial buffer capacities: for a typical command, and for all commands of a single-recipient
+/// message.
 const LINE_BYTES: usize = 128;
 const GROUP_BYTES: usize = 256;
 
-/// A message to send, with those of its recipients that go in this transaction.
+/// A message to send, with the recipients that belong to this transaction.
 #[derive(Clone, Debug)]
 pub struct Transaction {
-    /// `MAIL FROM`.
+    /// The sender for `MAIL FROM`.
     pub sender: ReversePath,
-    /// `RCPT TO`; at least one.
+    /// The recipients for `RCPT TO`. There is at least one.
     pub recipients: Vec<Rcpt>,
-    /// Fields that go before those of the message, signatures for instance; may be empty.
+    /// Header fields to prepend to the message, such as DKIM signatures. May be empty.
     pub head: Bytes,
     /// The message with CRLF line ends, not dot-stuffed.
     pub body: Bytes,
-    /// As the sender declared it.
+    /// The body type that the sender declared.
     pub body_type: BodyType,
     /// The sender asked for SMTPUTF8.
     pub smtputf8: bool,
-    /// `RET=`.
+    /// The DSN parameter `RET=`.
     pub ret: Option<Ret>,
-    /// `ENVID=`, decoded.
+    /// The DSN parameter `ENVID=`, decoded.
     pub envid: Option<String>,
-    /// REQUIRETLS: servers without it get nothing.
+    /// Whether the message needs REQUIRETLS. It is not sent to servers without that extension.
     pub require_tls: bool,
 }
 
@@ -46,9 +47,9 @@ pub struct Transaction {
 pub struct Rcpt {
     /// The forward path.
     pub address: Address,
-    /// `NOTIFY=`.
+    /// The DSN parameter `NOTIFY=`.
     pub notify: Notify,
-    /// `ORCPT=`, decoded, address type included.
+    /// The DSN parameter `ORCPT=`, decoded, including the address type.
     pub orcpt: Option<String>,
 }
 
@@ -61,7 +62,7 @@ impl Transaction {
         self.head.is_ascii() && self.body.is_ascii()
     }
 
-    /// Writes international domains as servers without SMTPUTF8 know them.
+    /// Converts internationalised domains to A-labels, for servers without SMTPUTF8.
     fn use_a_labels(&mut self) {
         let sender = match &mut self.sender {
             ReversePath::Address(address) => Some(address),
@@ -73,7 +74,8 @@ impl Transaction {
         }
     }
 
-    /// Is there more than ASCII in its header? The head may hold all of that, and the blank line.
+    /// Whether the header contains non-ASCII bytes. `head` may hold the entire header, including
+    /// the blank line.
     fn has_8bit_header(&self) -> bool {
         let Self { head, body, .. } = self;
         match header_end(head) {
@@ -86,7 +88,7 @@ impl Transaction {
     }
 }
 
-/// Where the blank line begins, or the line end before it.
+/// The position of the blank line that ends the header, or of the CRLF before it.
 fn header_end(text: &[u8]) -> Option<usize> {
     if text.starts_with(b"\r\n") { Some(0) } else { memchr::memmem::find(text, b"\r\n\r\n") }
 }
@@ -97,7 +99,7 @@ enum Step {
     Mail,
     Rcpt(usize),
     Data,
-    /// The end of a message that no recipient was accepted for.
+    /// The end of an empty message, sent when DATA was accepted but no recipient was.
     EmptyEnd,
 }
 
@@ -113,27 +115,27 @@ impl Step {
     }
 }
 
-/// What to do after an answer.
+/// What to do after a reply.
 #[derive(Debug)]
 pub(super) enum Next {
-    /// More answers are to come.
+    /// Wait for more replies.
     Wait,
     /// Send the next commands.
     Send,
     /// Send the message.
     Body,
-    /// Send the end of a message that has no recipients.
+    /// Send the end-of-data marker alone, because no recipient was accepted.
     EmptyEnd,
     /// The transaction is over.
     Done {
-        /// The server still has a transaction open.
+        /// Whether the server still has a transaction open, so that RSET is needed.
         needs_reset: bool,
     },
-    /// The session cannot go on.
+    /// The session has failed.
     Failed(Failure),
 }
 
-/// Where a recipient stands.
+/// The state of one recipient within a transaction.
 #[derive(Debug)]
 enum Standing {
     Open,
@@ -142,7 +144,7 @@ enum Standing {
     Decided(Verdict),
 }
 
-/// A transaction that is going on.
+/// A transaction in progress.
 #[derive(Debug)]
 pub(super) struct Course {
     transaction: Transaction,
@@ -157,7 +159,8 @@ pub(super) struct Course {
 }
 
 impl Course {
-    /// Decides what can be decided without sending, and the order of the rest.
+    /// Plans the sequence of commands. Recipients that need a capability the server lacks fail
+    /// immediately.
     pub(super) fn plan(
         mut transaction: Transaction,
         extensions: &Extensions,
@@ -199,17 +202,17 @@ impl Course {
         }
     }
 
-    /// Nothing has to be sent at all.
+    /// Whether all results are known, so that nothing needs to be sent.
     pub(super) fn is_decided(&self) -> bool {
         self.unsent.is_empty() && self.awaited.is_empty()
     }
 
-    /// May commands go out in groups?
+    /// Whether commands may be pipelined.
     pub(super) const fn is_pipelined(&self) -> bool {
         self.pipelined
     }
 
-    /// The lines of the commands that may go out now, in one group (RFC 2920).
+    /// Returns the command lines that may be sent now, as one pipelined group (RFC 2920).
     pub(super) fn commands(&mut self) -> String {
         let mut group = String::with_capacity(GROUP_BYTES);
         while let Some(step) = self.unsent.pop_front() {
@@ -217,7 +220,7 @@ impl Course {
             self.put_command(&mut group, step);
             debug_assert!(
                 !group[start..].contains(['\r', '\n']),
-                "addresses are checked when they are made"
+                "addresses are validated on construction"
             );
             group.push_str("\r\n");
             self.awaited.push_back(step);
@@ -237,7 +240,7 @@ impl Course {
         }
     }
 
-    /// What the next answer is for.
+    /// The phase that the next reply belongs to.
     pub(super) fn phase(&self) -> Phase {
         self.awaited.front().map_or(Phase::End, |step| step.phase())
     }
@@ -265,8 +268,8 @@ impl Course {
     }
 
     fn rcpt_answered(&mut self, i: usize, refused: bool, answer: Answer) {
-        // After a refused MAIL, what is said about recipients that were sent in the same group is
-        // only about the order of commands.
+        // After a rejected MAIL, the replies to pipelined RCPT commands only report a bad command
+        // sequence.
         if self.mail_refusal.is_some() {
             return;
         }
@@ -281,7 +284,7 @@ impl Course {
         if self.anyone_taken() {
             return Next::Body;
         }
-        // RFC 2920 3.1: the server waits for a message although nobody is to receive it.
+        // The server expects message data even though no recipient was accepted (RFC 2920 3.1).
         self.awaited.push_back(Step::EmptyEnd);
         Next::EmptyEnd
     }
@@ -313,7 +316,7 @@ impl Course {
         }
     }
 
-    /// The command that goes before the message, and the message.
+    /// Returns the BDAT command, if one is needed, and the writer for the message data.
     pub(super) fn body(&self) -> (Option<String>, BodyWriter) {
         let Transaction { head, body, .. } = &self.transaction;
         let (head, body) = (head.clone(), body.clone());
@@ -325,12 +328,13 @@ impl Course {
         }
     }
 
-    /// True when the message ends by its size and not by a dot.
+    /// Whether the message is sent with BDAT, and so needs no end-of-data marker.
     pub(super) const fn is_by_bdat(&self) -> bool {
         self.by_bdat
     }
 
-    /// The answer to the message itself decides for all that were accepted.
+    /// Applies the reply to the end of the message to all accepted recipients, and returns the
+    /// results.
     pub(super) fn ended(mut self, answer: &Answer) -> Vec<Verdict> {
         self.decide_taken(|| {
             let answer = answer.clone();
@@ -343,7 +347,8 @@ impl Course {
         self.verdicts()
     }
 
-    /// The verdicts of a transaction that the server ended by refusing.
+    /// Returns the per-recipient results. If MAIL was rejected, that reply applies to all undecided
+    /// recipients.
     pub(super) fn verdicts(self) -> Vec<Verdict> {
         let refusal = self.mail_refusal;
         let undecided = || Failure::Closed { phase: Phase::Rcpt, cause: "undecided".to_owned() };
@@ -357,7 +362,7 @@ impl Course {
         self.standings.into_iter().map(decide).collect()
     }
 
-    /// The verdicts when the session fails in the middle.
+    /// Returns the per-recipient results when the session fails during the transaction.
     pub(super) fn broken(mut self, failure: &Failure) -> Vec<Verdict> {
         let in_envelope = |phase: &Phase| matches!(phase, Phase::Mail | Phase::Rcpt | Phase::Data);
         if matches!(failure, Failure::Unexpected { phase, .. } if in_envelope(phase)) {
@@ -373,8 +378,8 @@ impl Course {
         self.verdicts()
     }
 
-    /// An answer is out of place: those before it may have been about the message before, or about other
-    /// recipients.
+    /// Discards the rejections received so far. After an unexpected reply, they may have belonged
+    /// to the previous message or to other recipients.
     fn forget_refusals(&mut self) {
         self.mail_refusal = None;
         for standing in &mut self.standings {
@@ -385,7 +390,7 @@ impl Course {
     }
 }
 
-/// What the server lacks for this recipient.
+/// The capability, if any, that the server lacks for this recipient.
 fn lack(transaction: &Transaction, number: usize, extensions: &Extensions) -> Option<Lack> {
     if transaction.require_tls && !extensions.require_tls {
         return Some(Lack::RequireTls);
@@ -411,8 +416,9 @@ fn mail_command(
     if extensions.size.is_some() {
         put(&mut line, format_args!(" SIZE={}", transaction.size_bytes()));
     }
-    // Servers without 8BITMIME, such as those of qq.com, get 8-bit text as well, and can read it. RFC 6152
-    // wants such mail returned, or converted, which breaks signatures that it came with.
+    // 8-bit data is also sent to servers without 8BITMIME, such as those of qq.com, which handle it
+    // fine. RFC 6152 requires such mail to be bounced or converted, but conversion would break
+    // existing signatures.
     let eight_bit = extensions.eight_bit && !profile.ignore_eight_bit;
     let declared = match transaction.body_type {
         BodyType::EightBitMime => true,

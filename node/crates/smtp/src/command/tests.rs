@@ -7,7 +7,7 @@ fn code(line: &str) -> Result<Command, u16> {
 }
 
 #[test]
-fn reads_the_simple_commands() {
+fn parses_simple_commands() {
     fn check(line: &str, expected: Result<Command, u16>) {
         assert_eq!(code(line), expected, "{line:?}");
     }
@@ -49,7 +49,7 @@ fn reads_the_simple_commands() {
 }
 
 #[test]
-fn reads_mail_with_parameters() {
+fn parses_mail_with_parameters() {
     let command = code(
         "MAIL FROM:<a@b.c> SIZE=1000 BODY=8BITMIME SMTPUTF8 RET=HDRS ENVID=x+2By AUTH=a+40b.c \
          requiretls verp",
@@ -68,7 +68,7 @@ fn reads_mail_with_parameters() {
 }
 
 #[test]
-fn brackets_may_be_missing() {
+fn angle_brackets_are_optional() {
     for (line, bare) in [
         ("MAIL FROM:<a@b.c>", "MAIL FROM:a@b.c"),
         ("MAIL FROM:<a@b.c> SIZE=7 BODY=8BITMIME", "MAIL From: a@b.c  SIZE=7 BODY=8BITMIME"),
@@ -81,7 +81,7 @@ fn brackets_may_be_missing() {
 }
 
 #[test]
-fn refuses_bad_mail_commands() {
+fn rejects_invalid_mail_commands() {
     fn check(arguments: &str, expected: u16) {
         assert_eq!(code(&format!("MAIL {arguments}")).err(), Some(expected), "{arguments:?}");
     }
@@ -114,7 +114,7 @@ fn refuses_bad_mail_commands() {
 }
 
 #[test]
-fn reads_recipients() {
+fn parses_recipients() {
     let command = code("RCPT TO: <a@b.c> NOTIFY=SUCCESS,DELAY ORCPT=rfc822;x+2By@b.c");
     let expected = RcptTo {
         address: Address::parse("a@b.c").unwrap(),
@@ -139,7 +139,7 @@ fn reads_recipients() {
 }
 
 #[test]
-fn recipients_that_are_no_addresses_are_read_where_they_are_wanted() {
+fn malformed_recipients_are_parsed_on_request() {
     let read = |line: &str| match Command::parse_with_malformed(line.as_bytes()) {
         Ok(Command::Rcpt(rcpt)) => Ok((rcpt.address.to_string(), rcpt.notify)),
         other => Err(other),
@@ -154,7 +154,7 @@ fn recipients_that_are_no_addresses_are_read_where_they_are_wanted() {
 }
 
 #[test]
-fn longer_lines_are_for_those_who_need_them() {
+fn mail_rcpt_and_auth_allow_longer_lines() {
     assert_eq!(max_line_bytes(b"NOOP"), 512);
     assert_eq!(max_line_bytes(b"x"), 512);
     assert_eq!(max_line_bytes(b"mail FROM:<>"), 2048);
@@ -164,12 +164,12 @@ fn longer_lines_are_for_those_who_need_them() {
 
 proptest! {
     #[test]
-    fn any_line_is_read_or_refused(line in any::<Vec<u8>>()) {
+    fn arbitrary_input_does_not_panic(line in any::<Vec<u8>>()) {
         let _ = Command::parse(&line);
     }
 
     #[test]
-    fn near_misses_are_read_or_refused(
+    fn almost_valid_commands_do_not_panic(
         verb in "(MAIL FROM:|RCPT TO:|BDAT |AUTH |EHLO )",
         rest in "[<>@a.\"\\\\ =;,+0-9A-Z\u{e4}-]{0,40}",
     ) {

@@ -1,4 +1,4 @@
-//! A merge that has come to its end, and the messages that it stands for.
+//! A complete mail merge, and its expansion into individual messages.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -14,26 +14,27 @@ use super::variables::Variables;
 use crate::command::{MailFrom, RcptTo};
 use crate::server::{Choices, Greeting, HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES, Tls};
 
-/// Memory that a recipient takes besides its addresses and variables.
+/// Estimated memory overhead per recipient, excluding addresses and variables.
 const RECIPIENT_BYTES: usize = 256;
 
-/// One recipient, who gets a message of its own.
+/// A recipient of a merge, which gets its own message.
 #[derive(Clone, Debug)]
 pub struct Personal {
     /// The recipient.
     pub rcpt: RcptTo,
-    /// Who sends the message.
+    /// The envelope sender of this recipient's message.
     pub sender: ReversePath,
-    /// What the text says to this recipient.
+    /// The values substituted into the template for this recipient.
     pub variables: Variables,
 }
 
 impl Personal {
-    /// The sender is that of `*from`, else the merge's, under `VERP` with the recipient in it.
+    /// Creates a merge recipient. Its envelope sender is `*from` if set, otherwise the merge's
+    /// sender, with the recipient encoded in it if `verp` is set.
     ///
     /// # Errors
     ///
-    /// When the return path that names the recipient is no address.
+    /// Fails if the VERP return path is not a valid address.
     pub fn new(
         mail: &MailFrom,
         verp: bool,
@@ -50,7 +51,7 @@ impl Personal {
         Ok(Self { rcpt, sender, variables })
     }
 
-    /// Memory in use.
+    /// The approximate memory usage in bytes.
     pub(crate) fn held_bytes(&self) -> usize {
         let address = &self.rcpt.address;
         let own = RECIPIENT_BYTES + 2 * (address.local().len() + address.domain().len());
@@ -58,59 +59,61 @@ impl Personal {
     }
 }
 
-/// `news@b.example` for `ann@c.example`: `news-ann=c.example@b.example`.
+/// Builds a VERP address: sender `news@b.example` and recipient `ann@c.example` give
+/// `news-ann=c.example@b.example`.
 pub(super) fn return_path(sender: &Address, recipient: &Address) -> Result<Address, AddressError> {
     let [from, to] = [sender, recipient].map(|address| unquoted(address.local()));
     Address::parse(&format!("{from}-{to}={}@{}", recipient.domain(), sender.domain()))
 }
 
-/// What texts are made with, besides what the client has sent.
+/// Server-side inputs to template expansion.
 #[derive(Clone, Debug)]
 pub struct Terms {
     /// The value of `*date`.
     pub date: String,
-    /// `mailmerge-expands-undefined-variables`: a name that nobody has given a value is left out;
-    /// else it stays as written.
+    /// `mailmerge-expands-undefined-variables`: if set, an undefined variable expands to nothing;
+    /// otherwise it stays as written.
     pub expands_undefined: bool,
 }
 
 /// A merge that has been received completely.
 #[derive(Debug)]
 pub struct Batch {
-    /// How the client introduced itself.
+    /// The client's `HELO` or `EHLO`.
     pub greeting: Greeting,
-    /// Settings that held for the transaction.
+    /// The source settings that applied to the transaction.
     pub settings: Arc<SourceSettings>,
-    /// The encryption under which it came.
+    /// The TLS details of the connection, if it was encrypted.
     pub tls: Option<Tls>,
-    /// Who sent it, after AUTH.
+    /// The authenticated user, if any.
     pub user: Option<String>,
-    /// Sender and parameters.
+    /// The envelope sender and the parameters of `XMRG FROM`.
     pub mail: MailFrom,
-    /// At least one.
+    /// The recipients. There is at least one.
     pub recipients: Vec<Personal>,
-    /// By number: text with CRLF line ends, not stuffed.
+    /// The template parts by number, with CRLF line endings and without dot-stuffing.
     pub parts: BTreeMap<u16, Bytes>,
-    /// Names in brackets give way to values. The text of what was no merge is sent as it stands.
+    /// Whether `[name]` variables are expanded. False for an ordinary message that was split by
+    /// recipient, whose content is sent unchanged.
     pub has_names: bool,
 }
 
 impl Batch {
-    /// A part that somebody is to get and that has not come.
+    /// The number of a part that a recipient selects but the client did not send, if any.
     #[must_use]
     pub fn missing_part(&self) -> Option<u16> {
         let chosen = self.recipients.iter().flat_map(|one| one.variables.parts());
         chosen.cloned().flatten().find(|number| !self.parts.contains_key(number))
     }
 
-    /// Memory in use.
+    /// The approximate memory usage in bytes.
     pub(crate) fn held_bytes(&self) -> usize {
         let recipients = self.recipients.iter().map(Personal::held_bytes);
         let parts = self.parts.values().map(Bytes::len);
         recipients.chain(parts).sum()
     }
 
-    /// Bytes of a recipient's text.
+    /// The size of a recipient's message after expansion.
     #[must_use]
     pub fn text_bytes(&self, personal: &Personal, terms: &Terms) -> u64 {
         let mut bytes = 0;
@@ -120,7 +123,7 @@ impl Batch {
         bytes
     }
 
-    /// A recipient's message. `text_bytes` says how much room to make.
+    /// Builds a recipient's message. `text_bytes` is the capacity to allocate for it.
     #[must_use]
     pub fn message(&self, personal: &Personal, terms: &Terms, text_bytes: u64) -> Incoming {
         let mut body = self.headroom(text_bytes);
@@ -130,13 +133,14 @@ impl Batch {
         self.incoming(personal, body)
     }
 
-    /// The same message as far as its header section goes.
+    /// Builds a recipient's message only up to the end of its header section.
     #[must_use]
     pub fn header(&self, personal: &Personal, terms: &Terms) -> Incoming {
         let mut body = self.headroom(0);
         for part in self.parts_for(personal) {
             let end = header_end(part);
-            // A longer header is refused, and what is none need not be copied for each recipient.
+            // Cap the length: a longer header is rejected anyway, and the excess need not be copied
+            // for each recipient.
             let text = &part[..end.unwrap_or(part.len()).min(2 * MAX_HEADER_BYTES)];
             self.expand(text, personal, terms, &mut |piece| body.extend_from_slice(piece));
             if end.is_some() {
@@ -156,7 +160,7 @@ impl Batch {
     fn incoming(&self, personal: &Personal, body: BytesMut) -> Incoming {
         let given = |name| personal.variables.get(name).filter(|value| !value.is_empty());
         let given = |name| given(name).map(str::to_owned);
-        // Where the return path names the recipient, the sender without it.
+        // If VERP changed the return path, keep the original sender as well.
         let sender = personal.variables.sender().is_none() && personal.sender != self.mail.path;
         let sender = sender.then(|| self.mail.path.clone());
         Incoming {
@@ -178,7 +182,8 @@ impl Batch {
         }
     }
 
-    /// The parts that a recipient gets, in the order of `*parts`, else by number.
+    /// The parts that a recipient gets, in the order of `*parts` if set, otherwise in numerical
+    /// order.
     fn parts_for<'a>(&'a self, personal: &'a Personal) -> impl Iterator<Item = &'a [u8]> {
         let chosen = personal.variables.parts();
         let all = chosen.is_empty().then(|| self.parts.values());
@@ -186,7 +191,8 @@ impl Batch {
         all.into_iter().flatten().chain(chosen).map(|part| &part[..])
     }
 
-    /// Values are put as they are: what looks like a name within them is none.
+    /// Expands the variables in `text`. Values are inserted literally and are not expanded
+    /// recursively.
     fn expand(&self, text: &[u8], personal: &Personal, terms: &Terms, put: &mut impl FnMut(&[u8])) {
         if !self.has_names {
             return put(text);
@@ -226,7 +232,8 @@ impl Batch {
     }
 }
 
-/// Where the blank line behind the header ends, if it is in this part. Each part ends a line.
+/// The position just after the blank line that ends the header, if it is in this part. Every part
+/// ends with a complete line.
 fn header_end(part: &[u8]) -> Option<usize> {
     if part.starts_with(b"\r\n") {
         return Some(2);

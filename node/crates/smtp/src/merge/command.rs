@@ -1,12 +1,12 @@
-//! The commands of mail merge. Their syntax alone: the server knows their order.
+//! Parser for the mail merge commands. It checks only their syntax; the server checks their order.
 
 use super::variables::{MAX_PARTS, Variables};
 use crate::command::{self, CommandError, MailFrom};
 
-/// One command.
+/// A parsed mail merge command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MergeCommand {
-    /// `XACK ON` or `XACK OFF`: are recipients and variables answered?
+    /// `XACK ON` or `XACK OFF`: whether the server replies to `RCPT` and `XDFN`.
     Acknowledge(bool),
     /// `XMRG FROM:<path> parameters`.
     Begin(MailFrom),
@@ -14,15 +14,15 @@ pub enum MergeCommand {
     Define(Variables),
     /// `XPRT number [LAST]`.
     Part {
-        /// From 1.
+        /// The part number, starting at 1.
         number: u16,
-        /// No part follows it.
+        /// Whether this is the last part.
         last: bool,
     },
 }
 
 impl MergeCommand {
-    /// Reads a line without its CRLF; `None` when its verb is none of these.
+    /// Parses a line without its CRLF. Returns `None` if the verb is not a merge command.
     #[must_use]
     pub fn parse(line: &[u8]) -> Option<Result<Self, CommandError>> {
         let (verb, arguments) = command::verb_and_arguments(line).ok()?;
@@ -35,7 +35,8 @@ impl MergeCommand {
         })
     }
 
-    /// How long a line that starts like this may be, CRLF included; `None` for lines of others.
+    /// The maximum length, including CRLF, of a line that begins with `start`. Returns `None`
+    /// unless the verb is `XDFN` or `XMRG`.
     #[must_use]
     pub fn max_line_bytes(start: &[u8]) -> Option<usize> {
         let verb = start.get(..4)?;
@@ -90,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_read_in_any_case() {
+    fn commands_are_case_insensitive() {
         let part = |number, last| Some(Ok(MergeCommand::Part { number, last }));
         assert_eq!(parse("XACK OFF"), Some(Ok(MergeCommand::Acknowledge(false))));
         assert_eq!(parse("xack on"), Some(Ok(MergeCommand::Acknowledge(true))));
@@ -106,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn other_verbs_are_left_to_others_and_bad_arguments_refused() {
+    fn other_verbs_are_ignored_and_invalid_arguments_are_rejected() {
         for line in ["MAIL FROM:<a@b.example>", "XACKS ON", "XDF a=1", "", "XDFN a=\u{7}"] {
             assert_eq!(parse(line), None, "{line:?}");
         }

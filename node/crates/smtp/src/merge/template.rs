@@ -1,21 +1,21 @@
-//! Text with `[name]` in it.
+//! Merge template tokeniser: splits text into literals and `[name]` variables.
 
 use memchr::memchr;
 
-/// Characters of a name. What is longer is no name but text.
+/// Maximum length of a variable name. Longer text in brackets is treated as a literal.
 const MAX_NAME_BYTES: usize = 64;
 
-/// A piece of text.
+/// A token of a template.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Piece<'a> {
-    /// Stands for itself.
+    /// Literal text.
     Text(&'a [u8]),
-    /// Stands for a value; the name as written, without brackets.
+    /// A variable reference: the name as written, without brackets.
     Variable(&'a str),
 }
 
-/// The pieces of a text, one after the other. Nothing is kept of them: a text full of names would
-/// take many times its size.
+/// Iterates over the tokens of a template. Tokens are not stored, because a template full of
+/// variables would take many times its size in memory.
 pub(super) struct Pieces<'a>(pub(super) &'a [u8]);
 
 impl<'a> Iterator for Pieces<'a> {
@@ -45,13 +45,14 @@ impl<'a> Pieces<'a> {
     }
 }
 
-/// The name that `text` begins with, when a closing bracket follows it.
+/// The variable name at the start of `text`, if a closing bracket follows it.
 fn leading_name(text: &[u8]) -> Option<&str> {
     let end = memchr(b']', &text[..text.len().min(MAX_NAME_BYTES + 1)])?;
     std::str::from_utf8(&text[..end]).ok().filter(|name| is_name(name))
 }
 
-/// A letter, then letters, digits and underscores; reserved names have an asterisk before them.
+/// Whether `text` is a valid variable name: a letter followed by letters, digits and underscores.
+/// Reserved names have a leading asterisk.
 pub(super) fn is_name(text: &str) -> bool {
     let word = text.strip_prefix('*').unwrap_or(text);
     text.len() <= MAX_NAME_BYTES
@@ -63,7 +64,7 @@ pub(super) fn is_name(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Text as it is, names between braces.
+    /// Tokenises `text` and renders literals unchanged and variables in braces.
     fn read(text: &str) -> String {
         let shown = |piece| match piece {
             Piece::Text(text) => String::from_utf8_lossy(text).into_owned(),
@@ -73,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn names_stand_in_brackets_and_all_else_is_text() {
+    fn valid_names_in_brackets_are_variables_and_the_rest_is_literal() {
         let long = "x".repeat(MAX_NAME_BYTES);
         let (name, too_long) = (format!("[{long}]"), format!("[{long}x]"));
         for (text, expected) in [
@@ -101,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_not_utf8_stays_as_it_is() {
+    fn non_utf8_text_is_preserved() {
         let pieces: Vec<_> = Pieces(b"\xff[\xff][a]").collect();
         let text = [b"\xff".as_slice(), b"[", b"\xff]"].map(Piece::Text);
         assert_eq!(pieces[..3], text);

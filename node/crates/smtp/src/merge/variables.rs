@@ -1,4 +1,4 @@
-//! What `XDFN` says about a recipient.
+//! Per-recipient merge variables, defined with `XDFN`.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -8,15 +8,15 @@ use convoy_message::address::ReversePath;
 use super::template;
 use crate::command::CommandError;
 
-/// Memory that the variables of one recipient may take.
+/// Maximum memory for the variables of one recipient.
 const MAX_BYTES: usize = 64 * 1024;
-/// Memory that a variable takes besides its text.
+/// Estimated memory overhead per variable, excluding its name and value.
 const VARIABLE_BYTES: usize = 96;
-/// Characters of names and ids that the envelope keeps.
+/// Maximum characters in the names and ids that are stored in the envelope.
 const MAX_ID_CHARS: usize = 255;
-/// Bytes of a `*schedule`.
+/// Maximum bytes of a `*schedule` value.
 const MAX_SCHEDULE_BYTES: usize = 8 * 1024;
-/// The highest number of a part; also how many a message is made of at most.
+/// The highest part number, which is also the maximum number of parts in a message.
 pub(super) const MAX_PARTS: u16 = 1000;
 
 const USAGE: CommandError = CommandError::Usage("syntax: XDFN name=value name=\"long value\" ...");
@@ -25,18 +25,18 @@ const BAD_PARTS: CommandError = CommandError::Usage("*parts is a list like 1,3 o
 /// The variables of one recipient.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Variables {
-    /// By name in lower case.
+    /// The values, keyed by lower-case name.
     values: BTreeMap<String, String>,
     held_bytes: usize,
-    /// `*from`.
+    /// The parsed value of `*from`.
     sender: Option<ReversePath>,
-    /// `*parts`, in the order of the message; empty means all.
+    /// The parsed value of `*parts`, in message order. Empty means all parts.
     parts: Vec<RangeInclusive<u16>>,
 }
 
 impl Variables {
-    /// Reads `name=value`, separated by blanks. A value with blanks stands in double quotes, in
-    /// which `""` and `\"` mean a quote.
+    /// Parses space-separated `name=value` pairs. A value with spaces must be in double quotes,
+    /// within which `""` and `\"` stand for a quote.
     pub(super) fn parse(text: &str) -> Result<Self, CommandError> {
         let mut variables = Self::default();
         let mut rest = text.trim_start_matches(' ');
@@ -55,11 +55,12 @@ impl Variables {
         Ok(variables)
     }
 
-    /// Those of a recipient who was not named by `XDFN`; names are in lower case.
+    /// Builds variables from name and value pairs instead of an `XDFN` command. Names must be in
+    /// lower case.
     ///
     /// # Errors
     ///
-    /// When a reserved name cannot have its value, or all together take too much memory.
+    /// Fails if a reserved variable has an invalid value, or if the variables take too much memory.
     pub fn of<'a>(
         given: impl IntoIterator<Item = (&'a str, String)>,
     ) -> Result<Self, CommandError> {
@@ -84,7 +85,7 @@ impl Variables {
             "*vmta" | "*jobid" | "*envid" | "*subaccountid" | "*custommessageid"
                 if value.chars().count() <= MAX_ID_CHARS => {}
             "*to" | "*date" => return Err(CommandError::Usage("*to and *date cannot be set")),
-            // Whether it can be read is found out before any message of the merge is stored.
+            // The schedule is parsed later, but before any message of the merge is stored.
             "*schedule" if value.len() <= MAX_SCHEDULE_BYTES => {}
             reserved if reserved.starts_with('*') => {
                 return Err(CommandError::Usage("reserved variable unknown or too long"));
@@ -104,8 +105,8 @@ impl Variables {
         }
     }
 
-    /// Takes what a further `XDFN` says; the last word on a name counts. False when that is too
-    /// much.
+    /// Adds the variables of another `XDFN`; a later definition replaces an earlier one. Returns
+    /// false if the memory limit is exceeded.
     pub(crate) fn extend(&mut self, more: Self) -> bool {
         let Self { values, held_bytes: _, sender, parts } = more;
         self.sender = sender.or_else(|| self.sender.take());
@@ -116,17 +117,17 @@ impl Variables {
         self.held_bytes <= MAX_BYTES
     }
 
-    /// Memory in use.
+    /// The approximate memory usage in bytes.
     pub(super) const fn held_bytes(&self) -> usize {
         self.held_bytes
     }
 
-    /// The value that was given for a name in lower case.
+    /// The value of a variable. `name` must be in lower case.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str)
     }
 
-    /// All that was given, by name.
+    /// Iterates over all variables, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
@@ -140,7 +141,7 @@ impl Variables {
     }
 }
 
-/// The value that `text` begins with, and what follows it.
+/// Splits off the value at the start of `text`, and returns it with the remainder.
 fn leading_value(text: &str) -> Option<(String, &str)> {
     let Some(mut rest) = text.strip_prefix('"') else {
         let (value, after) = text.split_at(text.find(' ').unwrap_or(text.len()));
@@ -165,7 +166,7 @@ fn leading_value(text: &str) -> Option<(String, &str)> {
     }
 }
 
-/// `1,3,2` or `1-3`, or both together.
+/// Parses a part selection such as `1,3,2`, `1-3`, or a combination of both forms.
 fn selection(text: &str) -> Option<Vec<RangeInclusive<u16>>> {
     let number = |text: &str| {
         let digits = text.trim().bytes().all(|byte| byte.is_ascii_digit());
@@ -187,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_words_or_stand_in_quotes() {
+    fn values_are_bare_words_or_quoted_strings() {
         fn check(text: &str, expected: &[(&str, &str)]) {
             let variables = Variables::parse(text).unwrap();
             let mut expected = expected.to_vec();
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_or_kept_is_refused() {
+    fn malformed_or_oversized_variables_are_rejected() {
         let long = format!("*vmta={}", "x".repeat(256));
         let spans = format!("*schedule={}", "x".repeat(MAX_SCHEDULE_BYTES + 1));
         for text in [
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_further_line_adds_and_replaces_until_it_is_too_much() {
+    fn later_definitions_add_and_replace_up_to_the_memory_limit() {
         let mut variables = Variables::parse("a=1 *parts=1 *from=a@b.example").unwrap();
         assert!(variables.extend(Variables::parse("A=2 b=3").unwrap()));
         assert_eq!(variables.iter().count(), 4);
@@ -260,7 +261,7 @@ mod tests {
         assert!(variables.sender().is_some());
         let before = variables.held_bytes();
         assert!(variables.extend(Variables::parse("a=4").unwrap()));
-        assert_eq!(variables.held_bytes(), before, "a value that is replaced is gone");
+        assert_eq!(variables.held_bytes(), before, "a replaced value is no longer counted");
         let long = Variables::parse(&format!("c={}", "x".repeat(MAX_BYTES))).unwrap();
         assert!(!variables.extend(long));
     }

@@ -1,4 +1,4 @@
-//! Return paths that name the recipient, for messages that are no merges (`VERP`, `verp-default`).
+//! VERP for ordinary messages (`VERP`, `verp-default`): encodes the recipient in the return path.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +9,17 @@ use super::variables::Variables;
 use crate::command::RcptTo;
 use crate::server::{HEADROOM_BYTES, Incoming};
 
-/// What a message is when its recipients have return paths of their own.
+/// A submission that is either a single message or a batch with one message per recipient.
 #[derive(Debug)]
 pub enum Posting {
-    /// One message, as before or for its only recipient.
+    /// A single message, unchanged or with the return path for its only recipient.
     Whole(Box<Incoming>),
-    /// One for each recipient.
+    /// One message per recipient.
     Each(Box<Batch>),
 }
 
-/// Puts recipients into return paths, where the client (`VERP`) or its source asks for that. The empty
-/// sender stays, and so does one that would get too long.
+/// Applies VERP if the client (`VERP`) or its source asks for it. The null sender is left
+/// unchanged, as is a return path that would get too long.
 #[must_use]
 pub fn with_return_paths(mut incoming: Box<Incoming>) -> Posting {
     let is_asked = incoming.mail.verp || incoming.settings.verp_default;
@@ -28,7 +28,8 @@ pub fn with_return_paths(mut incoming: Box<Incoming>) -> Posting {
         return Posting::Whole(incoming);
     }
     match incoming.recipients.as_slice() {
-        // A copy of it has another return path, and is another message for that.
+        // With `bcc`, the copy needs a different return path and is a separate message, so that
+        // case becomes a batch.
         [only] if incoming.settings.bcc.is_none() => {
             if let Ok(path) = return_path(sender, &only.address) {
                 let path = ReversePath::Address(path);
@@ -40,7 +41,7 @@ pub fn with_return_paths(mut incoming: Box<Incoming>) -> Posting {
     }
 }
 
-/// The same text for each recipient.
+/// Splits a message into a batch with the same content for each recipient.
 fn apart(incoming: Incoming) -> Batch {
     let Incoming { greeting, settings, tls, user, mail, recipients, choices: _, mut body } =
         incoming;
@@ -89,7 +90,7 @@ mod tests {
         })
     }
 
-    /// Sender, the sender without recipient, and recipients of a message.
+    /// The return path, the sender without VERP, and the recipients of a message.
     fn envelope(incoming: &Incoming) -> (String, Option<String>, Vec<String>) {
         let recipients = incoming.recipients.iter().map(|rcpt| rcpt.address.to_string()).collect();
         let before = incoming.choices.sender.as_ref().map(ToString::to_string);
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn an_only_recipient_is_put_into_the_return_path() {
+    fn a_single_recipient_is_encoded_in_the_return_path() {
         let long = format!("{}@c.example", "x".repeat(240));
         for (sender, recipient, path, before) in [
             ("n@b.example", "ann@c.example", "n-ann=c.example@b.example", Some("n@b.example")),
@@ -108,7 +109,7 @@ mod tests {
         ] {
             let Posting::Whole(whole) = with_return_paths(incoming(sender, &[recipient], "x\r\n"))
             else {
-                panic!("{recipient} is apart")
+                panic!("{recipient}: expected a single message")
             };
             let expected = (path.to_owned(), before.map(str::to_owned), vec![recipient.to_owned()]);
             assert_eq!(envelope(&whole), expected);
@@ -116,10 +117,10 @@ mod tests {
     }
 
     #[test]
-    fn several_recipients_get_the_same_text_apart() {
+    fn several_recipients_get_separate_messages_with_the_same_content() {
         let text = "Subject: [*to]\r\n\r\n[x] [[] [*from]\r\n";
         let whole = incoming("n@b.example", &["ann@c.example", "bob@d.example"], text);
-        let Posting::Each(batch) = with_return_paths(whole) else { panic!("it is whole") };
+        let Posting::Each(batch) = with_return_paths(whole) else { panic!("expected a batch") };
         let terms = Terms { date: String::new(), expands_undefined: true };
         let messages = batch.recipients.iter().map(|one| {
             let bytes = batch.text_bytes(one, &terms);
@@ -139,6 +140,6 @@ mod tests {
             ]
         );
         let nobody = with_return_paths(incoming("", &["a@c.example", "b@c.example"], "x\r\n"));
-        assert!(matches!(nobody, Posting::Whole(_)), "there is nothing to put them into");
+        assert!(matches!(nobody, Posting::Whole(_)), "VERP does not apply to the null sender");
     }
 }

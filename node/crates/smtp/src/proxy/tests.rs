@@ -1,10 +1,10 @@
-//! Headers by table, cut into all kinds of pieces, and at random.
+//! Tests of the PROXY header parser: table-driven, with split input, and with random input.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// Feeds everything at once; gives the header and how many bytes it had.
+/// Feeds all input at once, and returns the header's length and the header.
 fn read(bytes: &[u8]) -> Result<Option<(usize, Header)>, Fault> {
     Ok(match Reader::default().feed(bytes)? {
         Fed::More => None,
@@ -17,7 +17,7 @@ fn named(source: &str, destination: &str) -> Header {
     Header::Named { source: end(source), destination: end(destination) }
 }
 
-/// A header of version 2.
+/// Builds a version 2 header.
 fn binary(version_and_command: u8, family: u8, block: &[u8]) -> Vec<u8> {
     let length = u16::try_from(block.len()).unwrap().to_be_bytes();
     [&SIGNATURE[..], &[version_and_command, family], &length[..], block].concat()
@@ -33,7 +33,7 @@ fn ends_block(source: SocketAddr, destination: SocketAddr) -> Vec<u8> {
 }
 
 #[test]
-fn lines_of_version_1_are_read() {
+fn version_1_headers_are_parsed() {
     let four = named("192.0.2.7:56324", "198.51.100.1:25");
     let six = named("[2001:db8::7]:1", "[2001:db8::25]:465");
     let longest = "PROXY UNKNOWN ffff:f...f:ffff ffff:f...f:ffff 65535 65535\r\n";
@@ -42,22 +42,22 @@ fn lines_of_version_1_are_read() {
         ("PROXY TCP6 2001:db8::7 2001:db8::25 1 465\r\n", Ok(six)),
         ("PROXY UNKNOWN\r\n", Ok(Header::Unnamed)),
         (longest, Ok(Header::Unnamed)),
-        ("PROXY TCP4 192.0.2.7 198.51.100.1 56324\r\n", Err("something is missing")),
-        ("PROXY TCP4 192.0.2.7 198.51.100.1 1 2 3\r\n", Err("something follows the ports")),
-        ("PROXY TCP4 192.0.2.7  198.51.100.1 1 2\r\n", Err("something follows the ports")),
-        ("PROXY TCP4 2001:db8::7 2001:db8::25 1 2\r\n", Err("an address is wrong")),
-        ("PROXY TCP6 192.0.2.7 198.51.100.1 1 2\r\n", Err("an address is wrong")),
-        ("PROXY TCP4 192.0.2.007 198.51.100.1 1 2\r\n", Err("an address is wrong")),
-        ("PROXY TCP4 192.0.2.7 198.51.100.1 +1 2\r\n", Err("a port is wrong")),
-        ("PROXY TCP4 192.0.2.7 198.51.100.1 65536 2\r\n", Err("a port is wrong")),
-        ("PROXY TCP4 192.0.2.7 198.51.100.1 1 2\n", Err("it is not a line of text")),
-        ("PROXY TCP4 192.0.2.7 198.51.100.1 1 2\r\r\n", Err("a port is wrong")),
-        ("PROXY UNKNOWN1\r\n", Err("it names neither TCP4 nor TCP6 nor UNKNOWN")),
+        ("PROXY TCP4 192.0.2.7 198.51.100.1 56324\r\n", Err("missing address or port")),
+        ("PROXY TCP4 192.0.2.7 198.51.100.1 1 2 3\r\n", Err("extra data after the ports")),
+        ("PROXY TCP4 192.0.2.7  198.51.100.1 1 2\r\n", Err("extra data after the ports")),
+        ("PROXY TCP4 2001:db8::7 2001:db8::25 1 2\r\n", Err("invalid address")),
+        ("PROXY TCP6 192.0.2.7 198.51.100.1 1 2\r\n", Err("invalid address")),
+        ("PROXY TCP4 192.0.2.007 198.51.100.1 1 2\r\n", Err("invalid address")),
+        ("PROXY TCP4 192.0.2.7 198.51.100.1 +1 2\r\n", Err("invalid port")),
+        ("PROXY TCP4 192.0.2.7 198.51.100.1 65536 2\r\n", Err("invalid port")),
+        ("PROXY TCP4 192.0.2.7 198.51.100.1 1 2\n", Err("not a line of text ending in CRLF")),
+        ("PROXY TCP4 192.0.2.7 198.51.100.1 1 2\r\r\n", Err("invalid port")),
+        ("PROXY UNKNOWN1\r\n", Err("the protocol is not TCP4, TCP6 or UNKNOWN")),
         (
             "PROXY UDP4 192.0.2.7 198.51.100.1 1 2\r\n",
-            Err("it names neither TCP4 nor TCP6 nor UNKNOWN"),
+            Err("the protocol is not TCP4, TCP6 or UNKNOWN"),
         ),
-        ("PROXY \r\n", Err("it names neither TCP4 nor TCP6 nor UNKNOWN")),
+        ("PROXY \r\n", Err("the protocol is not TCP4, TCP6 or UNKNOWN")),
     ] {
         let expected = expected.map(|header| Some((line.len(), header)));
         assert_eq!(read(line.as_bytes()), expected.map_err(Fault::Malformed), "{line:?}");
@@ -65,7 +65,7 @@ fn lines_of_version_1_are_read() {
 }
 
 #[test]
-fn what_is_no_header_is_known_at_once() {
+fn other_protocols_are_rejected_at_the_first_wrong_byte() {
     for text in
         ["EHLO client.example\r\n", "\x16\x03\x01", "PROXX", "proxy TCP4", "\r\n\r\nQUIT", " "]
     {
@@ -87,17 +87,17 @@ fn a_line_has_at_most_107_bytes() {
     let endless = [LINE_START, &[b'x'; 1000][..]].concat();
     let mut reader = Reader::default();
     assert_eq!(reader.feed(&endless), Err(Fault::TooLong));
-    assert_eq!(reader.bytes.len(), MAX_LINE_BYTES, "no more is kept than a header may have");
+    assert_eq!(reader.bytes.len(), MAX_LINE_BYTES, "the buffer must not exceed the header limit");
 }
 
 #[test]
-fn blocks_of_version_2_are_read() {
+fn version_2_headers_are_parsed() {
     let (source, destination) = ("192.0.2.7:56324", "198.51.100.1:25");
     let four = ends_block(source.parse().unwrap(), destination.parse().unwrap());
     let six = ends_block("[2001:db8::7]:1".parse().unwrap(), "[::1]:465".parse().unwrap());
     let extended = [&four[..], &[0x04, 0, 1, 0], &[0xe0; 300][..]].concat();
     let whole_named = Ok(named(source, destination));
-    let family = "its address family is not TCP over IPv4 or IPv6";
+    let family = "the address family is not TCP over IPv4 or IPv6";
     for (bytes, expected) in [
         (binary(0x21, 0x11, &four), whole_named),
         (binary(0x21, 0x11, &extended), whole_named),
@@ -107,12 +107,12 @@ fn blocks_of_version_2_are_read() {
         (binary(0x20, 0xff, &[1, 2, 3]), Ok(Header::Unnamed)),
         (binary(0x21, 0x00, &[]), Ok(Header::Unnamed)),
         (binary(0x21, 0x31, &[0; 216]), Ok(Header::Unnamed)),
-        (binary(0x21, 0x11, &four[..11]), Err("its addresses are cut off")),
-        (binary(0x21, 0x21, &four), Err("its addresses are cut off")),
+        (binary(0x21, 0x11, &four[..11]), Err("truncated addresses")),
+        (binary(0x21, 0x21, &four), Err("truncated addresses")),
         (binary(0x21, 0x12, &four), Err(family)),
         (binary(0x21, 0x10, &four), Err(family)),
-        (binary(0x11, 0x11, &four), Err("its version or its command is unknown")),
-        (binary(0x22, 0x11, &four), Err("its version or its command is unknown")),
+        (binary(0x11, 0x11, &four), Err("unknown version or command")),
+        (binary(0x22, 0x11, &four), Err("unknown version or command")),
     ] {
         let expected = expected.map(|header| Some((bytes.len(), header)));
         assert_eq!(read(&bytes), expected.map_err(Fault::Malformed), "{bytes:?}");
@@ -124,7 +124,7 @@ fn a_block_has_at_most_4_kib() {
     let bytes = binary(0x20, 0, &[0; MAX_BLOCK_BYTES]);
     assert_eq!(read(&bytes), Ok(Some((bytes.len(), Header::Unnamed))));
     let fixed = &binary(0x20, 0, &[0; MAX_BLOCK_BYTES + 1])[..FIXED_BYTES];
-    assert_eq!(read(fixed), Err(Fault::TooLong), "known before the block comes");
+    assert_eq!(read(fixed), Err(Fault::TooLong), "the length is rejected before the block arrives");
 }
 
 fn any_end() -> impl Strategy<Value = (IpAddr, u16)> {
@@ -138,9 +138,9 @@ fn any_end() -> impl Strategy<Value = (IpAddr, u16)> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever comes in whatever pieces: the same header, and not a byte behind it.
+    /// However the input is split, the parser yields the same header and consumes no byte after it.
     #[test]
-    fn pieces_do_not_matter(
+    fn splitting_the_input_does_not_change_the_result(
         source in any_end(),
         port in any::<u16>(),
         binary_form in any::<bool>(),
@@ -172,9 +172,9 @@ proptest! {
         prop_assert_eq!(whole, Some((bytes.len(), header)));
     }
 
-    /// What is written to a proxy is what a server behind one reads.
+    /// An encoded header parses back to the same addresses.
     #[test]
-    fn written_headers_are_read(source in any_end(), port in any::<u16>(), two in any::<bool>()) {
+    fn encoded_headers_round_trip(source in any_end(), port in any::<u16>(), two in any::<bool>()) {
         let source = SocketAddr::from(source);
         let destination = SocketAddr::new(source.ip(), port);
         let version = if two { ProxyVersion::Two } else { ProxyVersion::One };
@@ -183,9 +183,9 @@ proptest! {
         prop_assert_eq!(read(&bytes), Ok(Some((bytes.len(), expected))));
     }
 
-    /// Nothing panics, and what is kept is bounded.
+    /// Arbitrary input causes no panic, and the buffer stays bounded.
     #[test]
-    fn any_bytes_are_survived(
+    fn arbitrary_input_does_not_panic(
         start in prop_oneof![Just(LINE_START.to_vec()), Just(SIGNATURE.to_vec()), Just(Vec::new())],
         rest in proptest::collection::vec(any::<u8>(), 0..6000),
     ) {

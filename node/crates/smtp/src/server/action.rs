@@ -1,4 +1,4 @@
-//! What the machine exchanges with its driver.
+//! The types exchanged between the server state machine and its driver.
 
 use std::sync::Arc;
 
@@ -12,29 +12,30 @@ use crate::merge::Batch;
 use crate::reply::Reply;
 use crate::sasl::Credentials;
 
-/// What the driver is to do, in this order.
+/// An action for the driver. Actions must be performed in the order in which they are returned.
 #[derive(Debug)]
 pub enum Action {
-    /// Write to the client.
+    /// Write these bytes to the client.
     Send(Bytes),
-    /// Write to the log (`log-commands`).
+    /// Write this line to the log (`log-commands`).
     Log(LogLine),
-    /// Do the TLS handshake, then call [`super::Server::tls_started`]; when it fails, close.
+    /// Perform the TLS handshake, then call [`super::Server::tls_started`]. Close the connection if
+    /// it fails.
     StartTls,
-    /// Check these, then call [`super::Server::authenticated`].
+    /// Verify these credentials, then call [`super::Server::authenticated`].
     Authenticate(Credentials),
-    /// Look at who sends, then call [`super::Server::checked`].
+    /// Run the sender checks, then call [`super::Server::checked`].
     Check(Box<Claim>),
-    /// Store this, then call [`super::Server::submitted`].
+    /// Store this message, then call [`super::Server::submitted`].
     Submit(Box<Incoming>),
-    /// Store all messages of this, then call [`super::Server::submitted`].
+    /// Store all messages of this merge, then call [`super::Server::submitted`].
     SubmitMerge(Box<Batch>),
-    /// Close the connection. Nothing follows.
+    /// Close the connection. No further actions follow.
     Close,
 }
 
 impl Action {
-    /// Bytes of message text and recipients that it gives away.
+    /// The bytes of message data and recipients that this action carries.
     pub(super) fn held_bytes(&self) -> usize {
         match self {
             Self::Submit(incoming) => {
@@ -52,138 +53,140 @@ impl Action {
     }
 }
 
-/// A line of the dialogue. Secrets are masked, control characters replaced.
+/// A line of the SMTP transcript, with secrets masked and control characters replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogLine {
-    /// From the client.
+    /// A line received from the client.
     Received(String),
-    /// To the client.
+    /// A line sent to the client.
     Sent(String),
 }
 
-/// What a client says when it begins a message, where its source asks for checks of that.
+/// The identity that a client claims at the start of a message, as input to the sender checks.
 #[derive(Clone, Debug)]
 pub struct Claim {
-    /// Settings that hold for the client.
+    /// The source settings that apply to the client.
     pub settings: Arc<SourceSettings>,
-    /// The name that it gave itself.
+    /// The name from `HELO` or `EHLO`.
     pub greeting: String,
-    /// Who sends.
+    /// The envelope sender.
     pub sender: ReversePath,
 }
 
 /// A message that has been received completely.
 #[derive(Debug)]
 pub struct Incoming {
-    /// How the client introduced itself.
+    /// The client's `HELO` or `EHLO`.
     pub greeting: Greeting,
-    /// Settings that held for the transaction.
+    /// The source settings that applied to the transaction.
     pub settings: Arc<SourceSettings>,
-    /// The encryption under which it came.
+    /// The TLS details of the connection, if it was encrypted.
     pub tls: Option<Tls>,
-    /// Who sent it, after AUTH.
+    /// The authenticated user, if any.
     pub user: Option<String>,
-    /// Sender and parameters.
+    /// The envelope sender and the parameters of `MAIL FROM`.
     pub mail: MailFrom,
-    /// At least one.
+    /// The recipients. There is at least one.
     pub recipients: Vec<RcptTo>,
-    /// What is settled before the header is asked.
+    /// Options that take precedence over the message's header fields.
     pub choices: Choices,
-    /// [`super::HEADROOM_BYTES`] of room, then the text with CRLF line ends, not stuffed.
+    /// [`super::HEADROOM_BYTES`] of headroom, followed by the message data with CRLF line endings
+    /// and without dot-stuffing.
     pub body: BytesMut,
 }
 
-/// What is known of a message outside its text, most of it by the variables of a merge. It comes before
-/// what the header says.
+/// Per-message options given outside the message data, mostly through merge variables. They take
+/// precedence over header fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Choices {
-    /// Virtual MTA or pool.
+    /// The name of a virtual MTA or pool.
     pub vmta: Option<String>,
-    /// Job.
+    /// The job id.
     pub job: Option<String>,
-    /// Envelope id.
+    /// The envelope id.
     pub envid: Option<String>,
-    /// When it may be sent, as in `x-schedule:`.
+    /// The sending schedule, in the format of `x-schedule:`.
     pub schedule: Option<String>,
-    /// The sender as the client gave it, where the return path names the recipient.
+    /// The sender as the client gave it, if VERP has changed the return path.
     pub sender: Option<ReversePath>,
-    /// Nobody gets it but who gets copies of the recipients' mail (`bcc`).
+    /// Whether this is a separate `bcc` copy, which goes only to the `bcc` address.
     pub is_copy: bool,
 }
 
-/// `EHLO` or `HELO`.
+/// The client's `EHLO` or `HELO` command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Greeting {
-    /// The name given.
+    /// The name that the client gave.
     pub name: String,
-    /// It was `EHLO`.
+    /// Whether the command was `EHLO`.
     pub esmtp: bool,
 }
 
-/// An encrypted connection.
+/// The TLS details of a connection.
 #[derive(Clone, Debug)]
 pub struct Tls {
     /// `TLSv1.2` or `TLSv1.3`.
     pub protocol: String,
-    /// OpenSSL's name of the suite.
+    /// The OpenSSL name of the cipher suite.
     pub cipher: String,
-    /// A word about the certificate that the client showed, if it did.
+    /// A short verification result for the client certificate, if one was presented.
     pub client_certificate: Option<String>,
-    /// The `<smtp-user>` whose certificate it is.
+    /// The `<smtp-user>` that the client certificate belongs to.
     pub certificate_user: Option<Identity>,
 }
 
-/// A client that has shown who it is.
+/// An authenticated client.
 #[derive(Clone, Debug)]
 pub struct Identity {
     /// Name of the `<smtp-user>`.
     pub user: String,
-    /// What it may do.
+    /// The source settings that apply to this user.
     pub settings: Arc<SourceSettings>,
 }
 
 /// The result of [`Action::Authenticate`].
 #[derive(Clone, Debug)]
 pub enum AuthResult {
-    /// The proof holds.
+    /// The credentials are valid.
     Accepted(Identity),
-    /// It does not.
+    /// The credentials are invalid.
     Refused,
-    /// This client has failed too often; the proof was not looked at.
+    /// The client is locked out after too many failures. The credentials were not checked.
     Locked,
 }
 
 /// The result of [`Action::Submit`] or [`Action::SubmitMerge`].
 #[derive(Clone, Debug)]
 pub enum SubmitResult {
-    /// Stored: the client is told so, with the id under which administrators find it.
+    /// The message is stored. The reply gives this id, by which administrators can find it.
     Accepted(MessageId),
-    /// Taken by the dummy service, which stores nothing.
+    /// The SMTP sink accepted and discarded the message.
     ThrownAway,
-    /// Not stored.
+    /// The message was not accepted; send this reply.
     Refused(Reply),
 }
 
-/// What may change under a session from one command to the next.
+/// Load conditions of the node, which may change between the commands of a session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Conditions {
-    /// No new message is taken now, with `452`.
+    /// New messages are deferred with `452`.
     pub overloaded: bool,
-    /// No TLS handshake can be done now, with `454`.
+    /// No handshake permit is free, so STARTTLS is deferred with `454`.
     pub handshakes_exhausted: bool,
 }
 
-/// Questions about the configuration beyond the settings of the source.
+/// Configuration lookups that go beyond the source settings.
 pub trait Policy: Send + Sync {
-    /// May anybody send to this recipient through here?
+    /// Whether a client without relay permission may send to this recipient.
     fn may_relay(&self, recipient: &Address, settings: &SourceSettings) -> bool;
 
-    /// The suppression list of the source that has this recipient.
+    /// The name of the source's suppression list that contains this recipient, if any.
     fn suppressed_by(&self, _: &Address, _: &SourceSettings) -> Option<String> {
         None
     }
 
-    /// Is relaying being set up? Then whoever may not send to a recipient may try again later.
+    /// Whether relaying is still being set up. If so, a denied recipient gets a temporary error
+    /// instead of a permanent one.
     fn is_being_set_up(&self) -> bool {
         false
     }

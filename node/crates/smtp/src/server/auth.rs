@@ -1,4 +1,4 @@
-//! `AUTH` (RFC 4954): which mechanisms are offered, and their exchanges.
+//! Server-side SMTP `AUTH` (RFC 4954): the offered mechanisms and their exchanges.
 
 use convoy_base::clock::Instant;
 use zeroize::Zeroizing;
@@ -11,21 +11,21 @@ use crate::command::MAX_AUTH_LINE_BYTES;
 use crate::reply::Reply;
 use crate::sasl::{self, Credentials};
 
-/// What the client's next response means.
+/// The response that the server expects next in an AUTH exchange.
 pub(super) enum Exchange {
-    /// The message of PLAIN.
+    /// The PLAIN message.
     Plain,
-    /// The user of LOGIN.
+    /// The user name for LOGIN.
     LoginUser,
-    /// The password of LOGIN.
+    /// The password for LOGIN.
     LoginPassword { user: String },
-    /// The answer to this challenge.
+    /// The response to this CRAM-MD5 challenge.
     CramMd5 { challenge: String },
-    /// Whom to act for.
+    /// The authorization identity for EXTERNAL.
     External,
 }
 
-/// The mechanisms that are known here.
+/// The supported SASL mechanisms.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mechanism {
     CramMd5,
@@ -48,7 +48,8 @@ impl Mechanism {
 }
 
 impl Server {
-    /// The names after `AUTH` in the answer to `EHLO`; none hides the extension.
+    /// The mechanisms to list after `AUTH` in the `EHLO` reply. If there are none, the extension is
+    /// not advertised.
     pub(super) fn offered_mechanisms(&self) -> Vec<&'static str> {
         let settings = self.settings();
         let in_clear = self.session.tls.is_none();
@@ -103,7 +104,7 @@ impl Server {
         }
     }
 
-    /// Why this mechanism cannot be used now.
+    /// The rejection reply, if this mechanism cannot be used now.
     fn auth_refusal(&self, mechanism: &str) -> Option<Reply> {
         let settings = self.settings();
         let in_clear = self.session.tls.is_none();
@@ -126,7 +127,8 @@ impl Server {
         Some(refusal)
     }
 
-    /// Different for each exchange, unpredictable between sessions (RFC 2195 2).
+    /// Generates a CRAM-MD5 challenge that is unique per exchange and unpredictable across sessions
+    /// (RFC 2195 2).
     fn challenge(&mut self) -> String {
         self.session.exchanges += 1;
         let host = &self.setup.host_name;
@@ -178,7 +180,7 @@ impl Server {
         }
     }
 
-    /// Takes a response, initial or not.
+    /// Processes a client response, which may be the initial response.
     fn respond(&mut self, now: Instant, greeting: Greeting, exchange: Exchange, response: &str) {
         let Some(message) = sasl::decode(response) else {
             return self.refuse_auth(now, greeting, bad_response());
@@ -207,7 +209,8 @@ impl Server {
         }
     }
 
-    /// The certificate has proved the user already; the client may only name that one.
+    /// Handles EXTERNAL. The certificate has already authenticated the user, and the client may
+    /// name only that user.
     fn external(&mut self, now: Instant, greeting: Greeting, message: &[u8]) {
         let matching = self
             .certificate_user()
@@ -219,7 +222,7 @@ impl Server {
         }
     }
 
-    /// Takes the result of [`Action::Authenticate`].
+    /// Reports the result of [`Action::Authenticate`].
     pub fn authenticated(&mut self, now: Instant, result: AuthResult) {
         let State::AwaitAuth(greeting) = std::mem::replace(&mut self.state, State::Closed) else {
             return self.close_with(Reply::new(421, 3, 0, "internal error"));

@@ -1,35 +1,40 @@
-//! The memory of a text while it comes.
+//! The receive buffer for message data.
 //!
-//! It takes little more than has come, so that a limit on the bytes of texts is one on memory. A buffer
-//! that doubles would not: the allocator hands out pages that were in use before, and those count whether
-//! they are written to or not. So a long text is kept in blocks, and put together when its length is known.
+//! It allocates little more than has arrived, so that a limit on message bytes also limits memory.
+//! A buffer that doubles its capacity would not: the allocator hands out previously used pages,
+//! which count as resident even if they are never written. A large message is therefore kept in
+//! blocks, which are joined once its length is known.
 
 use std::mem;
 
 use bytes::BytesMut;
 
-/// Room kept free before the text, so that trace fields go in front without copying the message.
+/// Space kept free before the message data, so that trace fields can be prepended without copying
+/// the message.
 pub const HEADROOM_BYTES: usize = 2048;
 
-/// Up to here a text is in one piece, and so much is set aside at first because a client announced it.
+/// The block size. Messages up to this size are contiguous, and an announced size reserves at most
+/// this much initially.
 const BLOCK_BYTES: usize = 64 * 1024;
 
-/// Later all that was announced is set aside, but not more than so many times what has come.
+/// The full announced size is allocated only once it is at most this multiple of the bytes
+/// received.
 const TRUST: usize = 4;
 
-/// Headroom and text.
+/// A buffer holding headroom followed by message data.
 #[derive(Debug)]
 pub(super) struct Buffer {
-    /// What came before `last`, and how many bytes that is.
+    /// The full blocks before `last`, and their total size.
     full: Vec<BytesMut>,
     full_bytes: usize,
     last: BytesMut,
-    /// How long headroom and text will be, as far as the client has said.
+    /// The expected size of headroom and data, according to the client's announcement.
     announced_bytes: usize,
 }
 
 impl Buffer {
-    /// For a text that is said to have up to so many bytes; 0 when nothing was said.
+    /// Creates a buffer for a message with an announced size of up to `text_bytes`, or 0 if no size
+    /// was announced.
     pub(super) fn new(text_bytes: usize) -> Self {
         let reserved = text_bytes.clamp(4096, BLOCK_BYTES);
         let mut last = BytesMut::with_capacity(HEADROOM_BYTES + reserved);
@@ -38,7 +43,7 @@ impl Buffer {
         Self { full: Vec::new(), full_bytes: 0, last, announced_bytes }
     }
 
-    /// Bytes of headroom and text.
+    /// The combined size of the headroom and the data.
     pub(super) fn len(&self) -> usize {
         self.full_bytes + self.last.len()
     }
@@ -50,7 +55,8 @@ impl Buffer {
         self.last.extend_from_slice(text);
     }
 
-    /// Gives what is left of a text for which there was no room.
+    /// Grows the buffer for data that does not fit, and returns the part that is still to be
+    /// appended.
     fn make_room<'a>(&mut self, text: &'a [u8]) -> &'a [u8] {
         let grown = self.len() + text.len();
         if (grown..=grown.saturating_mul(TRUST)).contains(&self.announced_bytes) {
@@ -74,7 +80,7 @@ impl Buffer {
         self.full_bytes = 0;
     }
 
-    /// Headroom and text in one piece.
+    /// Returns the headroom and data as one contiguous buffer.
     pub(super) fn into_whole(mut self) -> BytesMut {
         if !self.full.is_empty() {
             self.join(self.len());
@@ -96,8 +102,8 @@ mod tests {
     }
 
     #[test]
-    fn a_long_text_takes_what_has_come_and_a_block() {
-        // Nothing is announced, too little, or far too much.
+    fn a_large_message_allocates_little_more_than_has_arrived() {
+        // The announced size is absent, too small, or far too large.
         for announced in [0, 100_000, usize::MAX] {
             let mut buffer = Buffer::new(announced);
             for _ in 0..320 {
@@ -109,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn most_of_a_text_that_was_announced_is_never_moved() {
+    fn most_of_a_message_with_an_announced_size_is_never_moved() {
         let mut buffer = Buffer::new(5 << 20);
         (0..90).for_each(|_| buffer.push(&READ));
         let place = buffer.last.as_ptr();
@@ -119,7 +125,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_gives_what_came(
+        fn the_buffer_returns_exactly_what_was_pushed(
             announced in 0..600_000_usize,
             lengths in prop::collection::vec(0..150_000_usize, 0..8),
         ) {

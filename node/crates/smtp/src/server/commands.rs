@@ -1,4 +1,4 @@
-//! What each command does in each state.
+//! Command handlers: the effect of each SMTP command in each state.
 
 use convoy_base::clock::Instant;
 use convoy_message::address::Address;
@@ -12,7 +12,7 @@ use crate::command::{Command, MailFrom, RcptTo};
 use crate::reply::Reply;
 
 impl Server {
-    /// Does what a command asks. `more_follows` tells that the client has sent more already.
+    /// Executes a command. `more_follows` is true if the client has already sent further input.
     pub(super) fn obey(
         &mut self,
         now: Instant,
@@ -22,7 +22,8 @@ impl Server {
     ) {
         match command {
             Command::StartTls => self.start_tls(now, dialogue, more_follows),
-            // The client has to wait for the answer to these (RFC 2920 3.1, RFC 4954 4).
+            // These commands must not be pipelined: the client has to wait for the reply (RFC 2920
+            // 3.1, RFC 4954 4).
             Command::Helo(_) | Command::Ehlo(_) | Command::Data | Command::Auth { .. }
                 if more_follows =>
             {
@@ -79,7 +80,7 @@ impl Server {
         self.await_command(now, dialogue);
     }
 
-    /// The client did not wait for an answer that it has to wait for.
+    /// Closes the session because the client pipelined input where it had to wait for a reply.
     pub(super) fn close_out_of_turn(&mut self) {
         self.close_with(Reply::new(554, 5, 1, "commands sent out of turn"));
     }
@@ -130,7 +131,8 @@ impl Server {
         reply.line("DSN")
     }
 
-    /// One message becomes many by it, as by a merge.
+    /// Whether `VERP` is advertised. It turns one message into many, so it needs the same
+    /// permission as mail merge.
     fn offers_verp(&self) -> bool {
         match self.guise {
             Guise::Server => self.settings().allow_mailmerge,
@@ -148,7 +150,7 @@ impl Server {
     }
 
     fn start_tls(&mut self, now: Instant, dialogue: Dialogue, more_follows: bool) {
-        // What was sent in clear must never be read as if it had come encrypted.
+        // Plaintext sent after STARTTLS must never be processed as if it had arrived encrypted.
         if more_follows {
             return self.close_with(Reply::new(501, 5, 2, "STARTTLS must be the last command"));
         }
@@ -177,7 +179,7 @@ impl Server {
         self.open(now, claim, Reply::new(250, 1, 0, "MAIL ok"), dialogue);
     }
 
-    /// May a transaction begin? If not, the client has been told.
+    /// Checks whether a transaction may begin. If not, sends the rejection and returns `None`.
     pub(super) fn begin(
         &mut self,
         now: Instant,
@@ -201,7 +203,8 @@ impl Server {
             let text = "server resources temporarily exhausted";
             self.send(&Reply::new(452, 3, 1, text));
         } else {
-            // What was refused before belongs to no message any more.
+            // Drop any rejection withheld by `XACK OFF`, since it belongs to an earlier
+            // transaction.
             let _ = self.session.silence.take_refusal();
             return Some(greeting);
         }
@@ -270,7 +273,8 @@ impl Server {
         }
     }
 
-    /// Where the client may name recipients who get no mail, they bounce instead.
+    /// The rejection reply for a suppressed recipient. With `accept-invalid-recipients`, the
+    /// recipient is accepted and bounces instead.
     fn suppression(&self, address: &Address) -> Option<Reply> {
         let settings = self.settings();
         if settings.suppression_lists.is_empty() || settings.accept_invalid_recipients {
@@ -314,7 +318,8 @@ impl Server {
         self.state = State::Data { transaction, reader: DataReader::new(body), transfer };
     }
 
-    /// A chunk that cannot be taken is read and thrown away: its octets are on their way.
+    /// Handles BDAT. A rejected chunk is still read and discarded, because the client sends it
+    /// without waiting.
     fn bdat(&mut self, now: Instant, dialogue: Dialogue, size_bytes: u64, last: bool) {
         let target = match self.session.silence.take_refusal() {
             Some(reply) => ChunkTarget::Nothing { dialogue: dialogue.reset(), reply },
@@ -365,7 +370,7 @@ impl Server {
 }
 
 impl Transaction {
-    /// Why its message is not taken.
+    /// The rejection reply, if this transaction cannot accept message data.
     fn refusal(&self) -> Option<Reply> {
         if self.has_no_room {
             Some(fault_reply(Fault::NoRoom))
@@ -378,8 +383,8 @@ impl Transaction {
         }
     }
 
-    /// Where the session goes on when the message was refused: a transaction with too many
-    /// recipients has failed, one without any may still get some.
+    /// The state after the message was rejected. A transaction with too many recipients or no
+    /// memory has failed, whereas one without recipients stays open for more.
     fn after_refusal(self: Box<Self>) -> Dialogue {
         let has_failed = self.overflowed || self.has_no_room;
         if has_failed { Dialogue::Idle(self.greeting) } else { Dialogue::Open(self) }
@@ -387,7 +392,7 @@ impl Transaction {
 }
 
 impl Dialogue {
-    /// After `RSET`.
+    /// The state after `RSET`.
     pub(super) fn reset(self) -> Self {
         match self {
             Self::Ungreeted => Self::Ungreeted,

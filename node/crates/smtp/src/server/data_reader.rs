@@ -1,38 +1,38 @@
-//! Message text on its way in: where it ends, what is stuffed, and whether its lines are sound.
+//! Message data reader: finds the end of the data, removes dot-stuffing and validates line endings.
 //!
-//! Owns the rule that only CRLF `.` CRLF ends a message (RFC 5321 4.1.1.4, and the attacks known as
-//! SMTP smuggling): every other arrangement of CR, LF and dot is content, and content with a bare
-//! CR or LF is refused once its end has come, so that both sides stay in step.
+//! Only CRLF `.` CRLF ends a message (RFC 5321 4.1.1.4), which prevents SMTP smuggling. Any other
+//! arrangement of CR, LF and dot is content. Content with a bare CR or LF is rejected only after
+//! its end has arrived, so that client and server stay in sync.
 
 use memchr::{memchr, memchr2};
 
 use super::buffer::{Buffer, HEADROOM_BYTES};
 
-/// Why a message is not kept.
+/// Why message data was discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// A CR without LF, or a LF without CR.
+    /// The data has a CR without LF, or an LF without CR.
     BareLineEnd,
-    /// Longer than allowed.
+    /// The data exceeds the size limit.
     TooLarge,
-    /// No memory for it now.
+    /// There is currently no memory for the data.
     NoRoom,
 }
 
-/// The text of a message as far as it has come.
+/// The message data received so far.
 #[derive(Debug)]
 pub(super) enum Body {
-    /// Headroom and text, and how long the text may be.
+    /// The buffered data, and the limit on its size.
     Kept { buffer: Buffer, max_bytes: u64 },
-    /// Read on, kept no more.
+    /// The data was discarded. The rest is still read, but not stored.
     Dropped(Fault),
 }
 
 impl Body {
     pub(super) fn new(max_bytes: u64, announced_bytes: Option<u64>) -> Self {
-        // The length of a chunk is not held against the limit before.
+        // Cap the announced size, since a BDAT size has not been checked against the limit.
         let text_bytes = announced_bytes.unwrap_or(0).min(max_bytes);
-        // Some clients count one octet for the end of a line.
+        // Add slack, because some clients count each line ending as one octet.
         let text_bytes = text_bytes.saturating_add(text_bytes / 32);
         let buffer = Buffer::new(usize::try_from(text_bytes).unwrap_or(usize::MAX));
         Self::Kept { buffer, max_bytes }
@@ -46,14 +46,14 @@ impl Body {
         buffer.push(text);
     }
 
-    /// Lets go of the text. The first reason stays.
+    /// Discards the data. If it was already discarded, the first reason is kept.
     pub(super) fn drop_for(&mut self, fault: Fault) {
         if let Self::Kept { .. } = self {
             *self = Self::Dropped(fault);
         }
     }
 
-    /// Bytes of memory in use.
+    /// The bytes of message data held in memory.
     pub(super) fn held_bytes(&self) -> usize {
         match self {
             Self::Kept { buffer, .. } => buffer.len(),
@@ -62,7 +62,7 @@ impl Body {
     }
 }
 
-/// Where in a line the reader stands.
+/// The reader's position within a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum At {
     /// After CRLF, or at the start of the message.
@@ -77,7 +77,7 @@ enum At {
     DotCr,
 }
 
-/// Reads the text after `DATA`: unstuffs dots, finds the end.
+/// Reads message data after `DATA`: removes dot-stuffing and finds the end.
 #[derive(Debug)]
 pub(super) struct DataReader {
     at: At,
@@ -89,8 +89,8 @@ impl DataReader {
         Self { at: At::LineStart, body }
     }
 
-    /// Takes text from the front of `input`; gives how many octets, and whether the end was among
-    /// them. What follows the end is not taken.
+    /// Consumes data from the front of `input`. Returns the number of octets consumed and whether
+    /// they included the end-of-data marker. Input after the marker is not consumed.
     pub(super) fn read(&mut self, input: &[u8]) -> (usize, bool) {
         let mut taken = 0;
         while taken < input.len() {
@@ -106,8 +106,8 @@ impl DataReader {
         (taken, false)
     }
 
-    /// Takes sound lines in one piece, up to an end of line that needs a closer look. Gives how many
-    /// octets.
+    /// Fast path: copies well-formed lines in bulk, up to a line ending that is malformed or
+    /// followed by a dot. Returns the number of octets consumed.
     fn take_lines(&mut self, text: &[u8]) -> usize {
         let mut line = 0;
         let end = loop {
@@ -125,7 +125,7 @@ impl DataReader {
         end
     }
 
-    /// True at the end of the message.
+    /// Processes one byte. Returns true at the end of the message.
     fn step(&mut self, byte: u8) -> bool {
         self.at = match (self.at, byte) {
             (At::DotCr, b'\n') => return true,
@@ -153,8 +153,8 @@ impl DataReader {
     }
 }
 
-/// Reads chunks of `BDAT`: no stuffing, lengths known, but the same rule about line ends, because
-/// the message may leave by `DATA`.
+/// Reads `BDAT` chunks. They have a known length and no dot-stuffing, but line endings are still
+/// validated, because the message may be relayed with `DATA`.
 #[derive(Debug)]
 pub(super) struct ChunkReader {
     after_cr: bool,
@@ -179,7 +179,7 @@ impl ChunkReader {
         self.after_cr = input.ends_with(b"\r");
     }
 
-    /// Is every CR followed by LF and every LF preceded by CR, as far as can be seen?
+    /// Whether every CR so far is followed by LF, and every LF is preceded by CR.
     fn lines_sound(&self, input: &[u8]) -> bool {
         let mut after_cr = self.after_cr;
         let mut rest = input;
@@ -200,7 +200,7 @@ impl ChunkReader {
         }
     }
 
-    /// The last chunk has come. A last line without CRLF gets one.
+    /// Completes the message after the last chunk, adding a final CRLF if it is missing.
     pub(super) fn finish(mut self) -> Body {
         if self.after_cr {
             self.body.drop_for(Fault::BareLineEnd);
@@ -211,20 +211,21 @@ impl ChunkReader {
     }
 }
 
-/// A command line at the front of the input.
+/// The result of searching for a command line at the front of the input.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Line<'a> {
-    /// Without its CRLF, and how many octets it takes with it.
+    /// A complete line without its CRLF, and its length including the CRLF.
     Whole(&'a [u8], usize),
-    /// The end has not come yet.
+    /// The line ending has not arrived yet.
     Partial,
-    /// A LF without CR ends it: that is not the end of a line.
+    /// The line ends in an LF without CR, which is not a valid line ending.
     BareLf,
-    /// Longer than allowed: this many octets of it are here, and its end is beyond them.
+    /// The line exceeds the limit. Holds the number of octets to skip now; the line ending lies
+    /// beyond them.
     TooLong(usize),
 }
 
-/// Finds the line that `input` starts with; `max_bytes` counts its CRLF.
+/// Finds the first line of `input`. `max_bytes` includes the CRLF.
 pub(super) fn first_line(input: &[u8], max_bytes: usize) -> Line<'_> {
     match memchr(b'\n', input) {
         Some(end) if end >= max_bytes => Line::TooLong(max_bytes),

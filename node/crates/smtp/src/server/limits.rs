@@ -1,35 +1,36 @@
-//! How much a client may ask without sending mail.
+//! Abuse and resource limits for an inbound SMTP session.
 
 use std::time::Duration;
 
-/// Faults (unknown commands, bad syntax, wrong order, failed AUTH) between two messages.
+/// Maximum client errors (unknown commands, bad syntax, wrong order, failed AUTH) between two
+/// messages.
 const MAX_FAULTS: u32 = 20;
-/// Recipients refused between two messages.
+/// Maximum rejected recipients between two messages.
 const MAX_REFUSED_RECIPIENTS: u32 = 100;
-/// Commands between two messages that bring no message nearer.
+/// Maximum commands between two messages that do not advance a transaction.
 const MAX_IDLE_COMMANDS: u32 = 100;
-/// Recipients of a message, whatever is configured: their number must fit the queue's keys, and
-/// one log entry holds them all.
+/// Hard limit on recipients per message, regardless of the configuration. Recipient numbers must
+/// fit in the queue's keys, and all recipients go into one log entry.
 pub(super) const MAX_RECIPIENTS: usize = 10_000;
-/// Octets of the longest header that a message may have: what it is taken apart into takes many times
-/// that.
+/// Maximum octets of a message header. The parsed header takes many times its size in memory.
 pub const MAX_HEADER_BYTES: usize = 1024 * 1024;
-/// Memory that the recipients of a merge and their variables may take.
+/// Maximum memory for the recipients of a merge and their variables.
 pub(super) const MAX_MERGE_BYTES: usize = 48 * 1024 * 1024;
-/// Octets of an overlong line that are thrown away before the connection is.
+/// Maximum octets of an overlong line that are discarded before the connection is closed.
 pub(super) const MAX_SKIPPED_BYTES: usize = 64 * 1024;
-/// Octets of a chunk that is refused and still read, to stay in step.
+/// Maximum size of a rejected BDAT chunk that is still read to keep the session in sync.
 pub(super) const MAX_REFUSED_CHUNK_BYTES: u64 = 64 * 1024 * 1024;
-/// Octets of replies that wait to be sent before more commands are read.
+/// No further commands are read while this many octets of replies are waiting to be sent.
 pub(super) const MAX_UNSENT_BYTES: usize = 16 * 1024;
-/// Octets per second that a message must average, once the data timeout has passed.
+/// The minimum average transfer rate in octets per second, enforced once the data timeout has
+/// passed.
 pub(super) const MIN_RATE_BYTES: u64 = 500;
-/// Time for the text of a message, whatever its size.
+/// Maximum time to transfer a message, regardless of its size.
 pub(super) const MAX_TRANSFER: Duration = Duration::from_secs(3600);
-/// Time between messages, whatever commands come.
+/// Maximum time between messages, even if the client keeps sending commands.
 pub(super) const MAX_IDLE_SESSION: Duration = Duration::from_secs(3600);
 
-/// What a client has used up.
+/// Counts a client's errors and idle commands since its last message.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     faults: u32,
@@ -38,25 +39,25 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// True when that was one too many.
+    /// Counts a client error. Returns true if the limit is reached.
     pub(super) fn fault(&mut self) -> bool {
         self.faults += 1;
         self.faults >= MAX_FAULTS
     }
 
-    /// True when that was one too many.
+    /// Counts a rejected recipient. Returns true if the limit is reached.
     pub(super) fn refused_recipient(&mut self) -> bool {
         self.refused_recipients += 1;
         self.refused_recipients >= MAX_REFUSED_RECIPIENTS
     }
 
-    /// True when that was one too many.
+    /// Counts an idle command. Returns true if the limit is reached.
     pub(super) fn idle_command(&mut self) -> bool {
         self.idle_commands += 1;
         self.idle_commands >= MAX_IDLE_COMMANDS
     }
 
-    /// Mail was received: what is allowed between messages starts anew.
+    /// Resets the counters after a message has been accepted.
     pub(super) fn mail_received(&mut self) {
         *self = Self::default();
     }

@@ -1,4 +1,4 @@
-//! Mail merge: what its commands do in each state, and receiving the parts.
+//! Mail merge handlers: the effect of the merge commands in each state, and reception of the parts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,20 +16,21 @@ use crate::command::{MailFrom, RcptTo};
 use crate::merge::{Batch, MergeCommand, Personal, Variables};
 use crate::reply::Reply;
 
-/// A merge whose last part has not come.
+/// A merge whose last part has not yet arrived.
 pub(super) struct Merge {
     pub(super) greeting: Greeting,
     mail: MailFrom,
     verp: bool,
     next: Next,
-    /// None when there was no memory for it.
+    /// The recipients and parts, or `None` if they were discarded for lack of memory.
     content: Option<Content>,
 }
 
-/// What was said about the recipient that comes next.
+/// The variables defined for the next recipient.
 enum Next {
     Defined(Variables),
-    /// Some of it was refused: without it, the recipient would get something else.
+    /// An `XDFN` was rejected, so the recipient must be rejected too or it would get the wrong
+    /// content.
     Refused,
 }
 
@@ -50,7 +51,8 @@ pub(super) struct Part {
 }
 
 impl Server {
-    /// Does what a command asks. `more_follows` tells that the client has sent more already.
+    /// Executes a merge command. `more_follows` is true if the client has already sent further
+    /// input.
     pub(super) fn obey_merge(
         &mut self,
         now: Instant,
@@ -73,7 +75,7 @@ impl Server {
                 }
             }
             MergeCommand::Define(variables) => self.define(now, dialogue, variables),
-            // The client has to wait for the answer, as after DATA.
+            // As with DATA, the client must wait for the reply.
             MergeCommand::Part { .. } if more_follows => self.close_out_of_turn(),
             MergeCommand::Part { number, last } => self.part(now, dialogue, number, last),
         }
@@ -91,7 +93,8 @@ impl Server {
     }
 
     pub(super) fn merge_rcpt(&mut self, now: Instant, mut merge: Box<Merge>, rcpt: RcptTo) {
-        // Whatever becomes of the recipient, nobody else may get its variables.
+        // Take the variables even if this recipient is rejected, so that they cannot leak to the
+        // next one.
         let next = std::mem::take(&mut merge.next);
         let address = rcpt.address.clone();
         let added = match self.rcpt_refusal(&merge.mail, &rcpt) {
@@ -160,7 +163,7 @@ impl Server {
         self.await_command(now, Dialogue::Merging(merge));
     }
 
-    /// The merge is here to its end: hand it over, or say why not.
+    /// Submits a completely received merge, or rejects it if a part is missing.
     fn complete_merge(&mut self, now: Instant, merge: Merge) {
         let Merge { greeting, mail, content, verp: _, next: _ } = merge;
         let Content { recipients, parts, held_bytes: _ } = content.unwrap_or_default();
@@ -247,8 +250,8 @@ impl Merge {
         self.content.as_ref().is_some_and(|content| !content.parts.is_empty())
     }
 
-    /// A line could not be read. What was said with it, or before it, about a recipient must not
-    /// be taken for what is said about the next one.
+    /// Handles a line that could not be parsed. Ensures that variables meant for one recipient are
+    /// not applied to the next, and that a recipient with a lost `XDFN` is rejected.
     pub(super) fn misread(&mut self, line: &[u8]) {
         let verb = line.get(..4).unwrap_or_default();
         if verb.eq_ignore_ascii_case(b"RCPT") {
@@ -262,7 +265,7 @@ impl Merge {
         self.content.as_ref().map_or(0, |content| content.held_bytes)
     }
 
-    /// Lets go of all that has come.
+    /// Discards everything received so far, to free memory.
     pub(super) fn shed(&mut self) {
         self.content = None;
     }

@@ -1,4 +1,4 @@
-//! The configuration changes while a client is connected.
+//! Configuration reload during an open session.
 
 use super::action::Identity;
 use super::state::{Dialogue, Login, State};
@@ -6,17 +6,18 @@ use super::{Server, Setup};
 use crate::reply::Reply;
 
 impl Server {
-    /// Is a command next, and no message under way?
+    /// Whether the session is waiting for a command with no transaction open.
     #[must_use]
     pub const fn is_between_messages(&self) -> bool {
         matches!(self.state, State::Command(Dialogue::Ungreeted | Dialogue::Idle(_)))
     }
 
-    /// Lets this hold from now on. To be called between messages. `identify` gives what a user may do
-    /// now, if its login still holds.
+    /// Applies a new setup. Must be called between messages. `identify` returns a user's new
+    /// settings, or `None` if the login is no longer valid.
     ///
-    /// What the client was told stays true: where it cannot, the session ends, and the client comes
-    /// again. Else it would ask for what is not offered any more, and give its mail up.
+    /// If the advertised extensions would change, the session is closed so that the client
+    /// reconnects. Otherwise the client might use an extension that is no longer offered, and give
+    /// up on its mail.
     pub fn renew(&mut self, setup: Setup, identify: impl Fn(&Identity) -> Option<Identity>) {
         let told = self.extensions();
         self.setup = setup;

@@ -1,15 +1,16 @@
-//! Answering: replies, what counts against a client, ending a session, the log of the dialogue.
+//! Sending replies: error counting, closing the session, and logging the SMTP transcript.
 
 use super::Server;
 use super::action::{Action, LogLine};
 use super::state::State;
 use crate::reply::Reply;
 
-/// Characters of a log line.
+/// Maximum characters in a logged line.
 const MAX_LOGGED_CHARS: usize = 1000;
 
 impl Server {
-    /// Answers. A transient failure ends the session where `disconnect-on-transient-error` says so.
+    /// Sends a reply. With `disconnect-on-transient-error`, a transient error closes the session
+    /// instead.
     pub(super) fn send(&mut self, reply: &Reply) {
         if self.session.silence.keeps(reply) {
             return;
@@ -20,7 +21,7 @@ impl Server {
         self.write(reply);
     }
 
-    /// Answers what a sound client does not do.
+    /// Replies to a client error and counts it. Too many errors close the session.
     pub(super) fn fault(&mut self, reply: Reply) {
         if self.session.tally.fault() {
             self.close_with(Reply::new(421, 7, 0, "too many errors"));
@@ -29,7 +30,8 @@ impl Server {
         }
     }
 
-    /// Refuses a recipient. Those who may relay send long lists, in which some are always wrong.
+    /// Rejects a recipient. Rejections are not counted against clients that may relay, since their
+    /// long lists always contain some bad addresses.
     pub(super) fn refuse_recipient(&mut self, reply: Reply) {
         let trusted = self.settings().always_allow_relaying;
         if !trusted && self.session.tally.refused_recipient() {
@@ -39,7 +41,8 @@ impl Server {
         }
     }
 
-    /// Answers a command that brings no mail nearer.
+    /// Replies to a command that does not advance a mail transaction, and counts it. Too many of
+    /// them close the session.
     pub(super) fn send_idle(&mut self, reply: Reply) {
         if self.session.tally.idle_command() {
             self.close_with(Reply::new(421, 7, 0, "too many commands without mail"));
@@ -48,7 +51,7 @@ impl Server {
         }
     }
 
-    /// Answers and ends the session.
+    /// Sends a reply and closes the session.
     pub(super) fn close_with(&mut self, reply: Reply) {
         self.write(&reply);
         self.close();
@@ -87,7 +90,8 @@ impl Server {
     }
 }
 
-/// An AUTH command as far as its mechanism; other lines wholly.
+/// Cuts an AUTH command off after its mechanism, to hide the credentials. Other lines are returned
+/// unchanged.
 fn masked(line: &str) -> &str {
     let is_auth = line.get(..5).is_some_and(|verb| verb.eq_ignore_ascii_case("AUTH "));
     if !is_auth {
@@ -100,7 +104,7 @@ fn masked(line: &str) -> &str {
     }
 }
 
-/// Without control characters, so that a client cannot write lines of its own into the log.
+/// Truncates a line and replaces control characters, to prevent log injection.
 fn visible(text: &str) -> String {
     text.chars()
         .take(MAX_LOGGED_CHARS)

@@ -1,4 +1,4 @@
-//! A message begins: at once, or after a look at who sends it.
+//! The start of a transaction, which is delayed by sender checks if the source enables them.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::command::MailFrom;
 use crate::reply::Reply;
 
 impl Server {
-    /// What is to be looked at, if the source asks for it.
+    /// The input for the sender checks, if the source enables them.
     pub(super) fn claim(&self, greeting: &Greeting, mail: &MailFrom) -> Option<Box<Claim>> {
         let settings = self.settings();
         settings.checks.of_senders().then(|| {
@@ -23,7 +23,8 @@ impl Server {
         })
     }
 
-    /// Answers and goes on, after the claim was looked at.
+    /// Opens a transaction by sending `reply`. If there is a claim, the driver runs the sender
+    /// checks first.
     pub(super) fn open(
         &mut self,
         now: Instant,
@@ -40,7 +41,8 @@ impl Server {
         }
     }
 
-    /// Takes the result of [`Action::Check`]: why the message is not taken, if it is not.
+    /// Reports the result of [`Action::Check`]. `refusal` is the rejection reply if the sender is
+    /// refused.
     pub fn checked(&mut self, now: Instant, refusal: Option<Reply>) {
         let State::AwaitCheck(reply, dialogue) = std::mem::replace(&mut self.state, State::Closed)
         else {

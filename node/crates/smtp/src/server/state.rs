@@ -1,4 +1,4 @@
-//! Where a session stands, and what it has established.
+//! The states of an inbound SMTP session.
 
 use std::time::Duration;
 
@@ -13,81 +13,83 @@ use super::xack::Silence;
 use crate::command::{MailFrom, RcptTo};
 use crate::reply::Reply;
 
-/// What a session has established. `STARTTLS` makes a new one.
+/// State that lasts across transactions. `STARTTLS` resets it.
 pub(super) struct Session {
     pub(super) tls: Option<Tls>,
     pub(super) login: Login,
     pub(super) tally: Tally,
     pub(super) silence: Silence,
-    /// AUTH exchanges so far; makes each challenge different.
+    /// The number of AUTH exchanges so far, which makes each challenge unique.
     pub(super) exchanges: u32,
-    /// When the machine last came to wait for a command.
+    /// When the server last started waiting for a command.
     pub(super) waiting_since: Instant,
-    /// Start, or the last message.
+    /// When the session started or last accepted a message.
     pub(super) mail_since: Instant,
 }
 
-/// Who the client is.
+/// How the client has authenticated.
 pub(super) enum Login {
     Anonymous,
-    /// Shown by the TLS certificate alone.
+    /// By its TLS certificate alone.
     Certificate(Identity),
-    /// By `AUTH`.
+    /// By the `AUTH` command.
     Auth(Identity),
 }
 
-/// Where the session stands.
+/// What the state machine is waiting for.
 pub(super) enum State {
-    /// The banner has not been sent.
+    /// The greeting has not been sent yet.
     Silent,
-    /// A command is next.
+    /// Waiting for a command.
     Command(Dialogue),
-    /// A line that was too long is thrown away up to its end.
+    /// Discarding the rest of an overlong line.
     SkippingLine { dialogue: Dialogue, skipped_bytes: usize },
-    /// A response in an AUTH exchange is next.
+    /// Waiting for a response in an AUTH exchange.
     Sasl(Greeting, Exchange),
-    /// Text after `DATA` is next.
+    /// Receiving message data after `DATA`.
     Data { transaction: Box<Transaction>, reader: DataReader, transfer: Transfer },
-    /// Octets of a chunk are next.
+    /// Receiving a `BDAT` chunk.
     Chunk { target: ChunkTarget, left_bytes: u64, transfer: Transfer },
-    /// Text of a part of a merge is next.
+    /// Receiving a part of a merge.
     Part(Box<Part>),
-    /// The driver does a handshake.
+    /// Waiting for the driver to perform the TLS handshake.
     AwaitTls,
-    /// The driver checks credentials.
+    /// Waiting for the driver to verify credentials.
     AwaitAuth(Greeting),
-    /// The driver looks at who sends. If nothing is wrong, the reply comes, and the dialogue.
+    /// Waiting for the driver to run the sender checks. Holds the reply and the state to use if
+    /// they pass.
     AwaitCheck(Reply, Dialogue),
-    /// The driver stores a message, or those of a merge.
+    /// Waiting for the driver to store a message or a merge.
     AwaitSubmit(Greeting),
-    /// Over.
+    /// The session has ended.
     Closed,
 }
 
-/// What has been agreed on between commands.
+/// The mail transaction state that is carried from one command to the next.
 pub(super) enum Dialogue {
-    /// No `EHLO` yet.
+    /// The client has not sent `HELO` or `EHLO` yet.
     Ungreeted,
-    /// No transaction.
+    /// No transaction is open.
     Idle(Greeting),
     /// `MAIL` was accepted.
     Open(Box<Transaction>),
     /// At least one chunk was accepted.
     Chunked(Box<Transaction>, ChunkReader),
-    /// `XMRG` was accepted, and the last part has not come.
+    /// `XMRG` was accepted, and the last part has not arrived yet.
     Merging(Box<Merge>),
 }
 
-/// A transaction before its message is complete.
+/// A transaction whose message is not yet complete.
 pub(super) struct Transaction {
     pub(super) greeting: Greeting,
     pub(super) mail: MailFrom,
     pub(super) recipients: Vec<RcptTo>,
-    /// Memory that they take.
+    /// The memory used by `recipients`.
     pub(super) recipient_bytes: usize,
-    /// A recipient over the limit was passed over, and the message has to fail for it.
+    /// Whether a recipient over the limit was dropped, so that the message must be rejected.
     pub(super) overflowed: bool,
-    /// There was no memory for its recipients: they are gone, and the message fails.
+    /// Whether the recipients were discarded for lack of memory, so that the message must be
+    /// deferred.
     pub(super) has_no_room: bool,
 }
 
@@ -103,7 +105,7 @@ impl Transaction {
         self.recipients.push(rcpt);
     }
 
-    /// Lets go of the recipients.
+    /// Discards the recipients, to free memory.
     fn shed(&mut self) {
         self.recipients = Vec::new();
         self.recipient_bytes = 0;
@@ -111,15 +113,15 @@ impl Transaction {
     }
 }
 
-/// What becomes of a chunk.
+/// What to do with a `BDAT` chunk.
 pub(super) enum ChunkTarget {
-    /// It belongs to the message, whose last it may be.
+    /// Append it to the message. `last` marks the final chunk.
     Message { transaction: Box<Transaction>, reader: ChunkReader, last: bool },
-    /// It is thrown away and this is the answer.
+    /// Discard it, then send this reply.
     Nothing { dialogue: Dialogue, reply: Reply },
 }
 
-/// The pace of message text.
+/// The progress of a data transfer, used for timeouts.
 #[derive(Clone, Copy)]
 pub(super) struct Transfer {
     pub(super) started: Instant,
@@ -137,8 +139,9 @@ impl Transfer {
         self.octets = self.octets.saturating_add(octets as u64);
     }
 
-    /// When it is too slow: nothing came for `pause`, or less than the minimum on average. In the
-    /// end it has had its time, since others have no room for what it holds.
+    /// When the transfer times out: after no input for `pause`, or when the average rate falls
+    /// below the minimum. There is also an absolute limit, because the transfer holds memory that
+    /// other clients need.
     pub(super) fn deadline(self, pause: Duration) -> Instant {
         let earned = Duration::from_secs(self.octets / limits::MIN_RATE_BYTES);
         let slow = (self.last_input + pause).min(self.started + pause + earned);
@@ -159,7 +162,7 @@ impl Session {
         }
     }
 
-    /// Name of the user, after authentication.
+    /// The name of the authenticated user, if any.
     pub(super) fn user(&self) -> Option<&str> {
         match &self.login {
             Login::Anonymous => None,
@@ -180,7 +183,7 @@ impl Dialogue {
         }
     }
 
-    /// A line could not be read.
+    /// Notifies an open merge that a line could not be parsed.
     pub(super) fn misread(&mut self, line: &[u8]) {
         if let Self::Merging(merge) = self {
             merge.misread(line);
@@ -201,7 +204,7 @@ impl Dialogue {
 }
 
 impl State {
-    /// Bytes of the message being received.
+    /// The memory held for the message being received.
     pub(super) fn held_bytes(&self) -> usize {
         match self {
             Self::Data { transaction, reader, .. } => {
@@ -226,7 +229,7 @@ impl State {
         }
     }
 
-    /// Lets go of the message being received.
+    /// Discards the message being received, to free memory.
     pub(super) fn shed(&mut self) {
         match self {
             Self::Data { transaction, reader, .. } => {

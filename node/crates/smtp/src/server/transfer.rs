@@ -1,4 +1,4 @@
-//! Receiving the text of a message, by `DATA` or by chunks.
+//! Receiving message data with `DATA` or `BDAT`.
 
 use std::sync::Arc;
 
@@ -67,7 +67,7 @@ impl Server {
         }
     }
 
-    /// The message is here to its end: hand it over, or say why not.
+    /// Submits a completely received message, or rejects it if its data was discarded.
     fn complete(&mut self, now: Instant, transaction: Transaction, body: Body) {
         let bytes = match body {
             Body::Kept { buffer, .. } => buffer.into_whole(),

@@ -1,22 +1,22 @@
-//! `XACK OFF`: recipients and their variables are not answered. What was refused meanwhile is told
-//! when the message comes, and the message with it is refused.
+//! `XACK OFF`: suppresses the replies to `RCPT` and `XDFN`. A rejection in the meantime is reported
+//! when the message data starts, and rejects the whole message.
 
 use crate::reply::Reply;
 
-/// Characters of a refused line that are repeated to the client.
+/// Maximum characters of a rejected command that are quoted back to the client.
 const MAX_SHOWN_CHARS: usize = 200;
 
-/// What the client does not want to hear.
+/// The state of reply suppression under `XACK OFF`.
 #[derive(Default)]
 pub(super) struct Silence {
-    /// `XACK OFF` holds.
+    /// Whether `XACK OFF` is in effect.
     asked: bool,
     line: Line,
-    /// The first refusal that was kept back, and the line that it was for.
+    /// The first rejection that was withheld, including the command that caused it.
     refusal: Option<Reply>,
 }
 
-/// The command at hand.
+/// How the reply to the current command is handled.
 #[derive(Default)]
 enum Line {
     #[default]
@@ -30,14 +30,14 @@ impl Silence {
         self.asked = asked;
     }
 
-    /// A line is about to be obeyed that starts like this.
+    /// Called before executing a command line that begins with `start`.
     pub(super) fn begin(&mut self, start: &[u8]) {
         let verb = start.get(..4).unwrap_or_default();
         let quiet = verb.eq_ignore_ascii_case(b"RCPT") || verb.eq_ignore_ascii_case(b"XDFN");
         self.line = if self.asked && quiet { Line::Unanswered } else { Line::Answered };
     }
 
-    /// Must this reply not be sent?
+    /// Whether this reply must be withheld.
     pub(super) fn keeps(&mut self, reply: &Reply) -> bool {
         match &self.line {
             Line::Answered => return false,
@@ -47,7 +47,7 @@ impl Silence {
         true
     }
 
-    /// The line has been obeyed.
+    /// Called after a command line has been executed.
     pub(super) fn end(&mut self, line: &[u8]) {
         let Line::Refused(reply) = std::mem::take(&mut self.line) else { return };
         if self.refusal.is_none() {
@@ -57,7 +57,7 @@ impl Silence {
         }
     }
 
-    /// Why the message that now comes is refused.
+    /// Takes the withheld rejection, if any, which then rejects the message.
     pub(super) const fn take_refusal(&mut self) -> Option<Reply> {
         self.refusal.take()
     }

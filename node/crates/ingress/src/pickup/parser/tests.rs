@@ -16,11 +16,11 @@ fn read(file: &str) -> Result<Incoming, Fault> {
 fn whole(posting: Posting) -> Incoming {
     match posting {
         Posting::Whole(incoming) => *incoming,
-        Posting::Each(batch) => panic!("a merge: {batch:?}"),
+        Posting::Each(batch) => panic!("unexpected merge: {batch:?}"),
     }
 }
 
-/// Sender, recipients and text.
+/// The sender, recipients and content of a message.
 fn parts(incoming: &Incoming) -> (String, Vec<String>, String) {
     let recipients = incoming.recipients.iter().map(|to| to.address.to_string()).collect();
     let text = String::from_utf8(incoming.body[HEADROOM_BYTES..].to_vec()).unwrap();
@@ -28,7 +28,7 @@ fn parts(incoming: &Incoming) -> (String, Vec<String>, String) {
 }
 
 #[test]
-fn envelope_lines_come_first_and_are_no_part_of_the_message() {
+fn leading_envelope_lines_are_not_part_of_the_message() {
     for (file, sender, recipients, text) in [
         (
             "x-sender: a@b.c\nx-receiver: d@e.f\nx-receiver: g@h.i\nSubject: s\n\nhi\n",
@@ -36,10 +36,10 @@ fn envelope_lines_come_first_and_are_no_part_of_the_message() {
             &["d@e.f", "g@h.i"][..],
             "Subject: s\r\n\r\nhi\r\n",
         ),
-        // As Windows writes them, in any case and order, with brackets, without an end of line.
+        // Windows line endings, any case and order, angle brackets, and no final line ending.
         ("X-Receiver : <d@e.f>\r\nX-SENDER:<>\r\n\r\n.\r\nhi", "", &["d@e.f"], "\r\n.\r\nhi\r\n"),
         ("x-sender: a.@b.c\nx-receiver: d..@e.f\n\n", "a.@b.c", &["d..@e.f"], "\r\n"),
-        // These are fields of the message, too; behind other fields x-sender is one, too.
+        // `x-job` stays in the header, and so does an `x-sender` that follows other header fields.
         (
             "x-sender: a@b.c\nx-job: j\nx-receiver: d@e.f\nSubject: s\nx-sender: z@b.c\n",
             "a@b.c",
@@ -60,7 +60,7 @@ fn envelope_lines_come_first_and_are_no_part_of_the_message() {
 }
 
 #[test]
-fn commands_are_obeyed_as_on_a_connection() {
+fn smtp_commands_are_processed_as_on_a_connection() {
     let message = "Subject: s\n\n..dot\n.\n";
     for before in ["", "HELO client\n", "EHLO client\r\n"] {
         for after in ["", "QUIT\n", "\n\r\nquit\r\n"] {
@@ -74,7 +74,7 @@ fn commands_are_obeyed_as_on_a_connection() {
 }
 
 #[test]
-fn a_merge_is_a_message_for_each_recipient() {
+fn a_merge_yields_one_message_per_recipient() {
     let begin = "XMRG FROM:<a@b.c>\nXDFN name=Ann\nRCPT TO:<d@e.f>\n";
     let rest = "XDFN name=Bob\nRCPT TO:<g@h.i>\nXPRT 1 LAST\nSubject: [name]\n\n..hi\n.\nQUIT\n";
     for before in ["", "HELO client\n", "XACK OFF\n"] {
@@ -88,7 +88,7 @@ fn a_merge_is_a_message_for_each_recipient() {
 }
 
 #[test]
-fn what_is_no_message_is_refused_with_the_reason() {
+fn invalid_files_are_rejected_with_a_reason() {
     let long = format!("x-sender: a@b.c\nx-receiver: d@e.f\n\n{}", "x".repeat(200));
     let huge = format!("MAIL FROM:<a@b.c>\nRCPT TO:<d@e.f>\nDATA\n{}\n.\n", "x".repeat(200));
     let endless = format!("MAIL FROM:<a@b.c>{}\n", " ".repeat(5000));
@@ -114,7 +114,7 @@ fn what_is_no_message_is_refused_with_the_reason() {
         ("MAIL FROM:<a@b.c>\nRCPT TO:<d@@e>\nRCPT TO:<d@e.f>\nDATA\nhi\n.\n", "501 5.1.3"),
         ("MAIL FROM:<a@b.c>\nDATA\nhi\n.\n", "554 5.5.1"),
         ("MAIL FROM:<a@b.c>\nAUTH PLAIN AGEAYg==\n", "5"),
-        ("MAIL FROM:<a@b.c>\nRCPT TO:<d@e.f>\nDATA\nhi\n.\nMAIL FROM:<a@b.c>\n", "more follows"),
+        ("MAIL FROM:<a@b.c>\nRCPT TO:<d@e.f>\nDATA\nhi\n.\nMAIL FROM:<a@b.c>\n", "more data follows"),
     ] {
         let fault = read(file).expect_err(file).to_string();
         assert!(fault.contains(reason), "{file}\n{fault}");
@@ -125,7 +125,7 @@ fn what_is_no_message_is_refused_with_the_reason() {
 }
 
 #[test]
-fn one_of_two_dots_goes_where_that_is_asked_for() {
+fn remove_dot_strips_one_of_two_leading_dots() {
     let file = b"x-sender: a@b.c\nx-receiver: d@e.f\n\n..a\n.b\n.\n...\nc..\n";
     for (remove_dot, text) in [
         (false, "\r\n..a\r\n.b\r\n.\r\n...\r\nc..\r\n"),
@@ -136,7 +136,7 @@ fn one_of_two_dots_goes_where_that_is_asked_for() {
 }
 
 #[test]
-fn what_a_message_needs_of_its_way_is_seen() {
+fn need_for_8bitmime_and_smtputf8_is_detected() {
     let file = |to: &str, text: &str| format!("x-sender: a@b.c\nx-receiver: {to}\n\n{text}\n");
     let plain = read(&file("d@e.f", "hi")).unwrap().mail;
     assert_eq!((plain.body, plain.smtputf8), (BodyType::SevenBit, false));

@@ -1,4 +1,4 @@
-//! Questions to the DNS, and what came of them for those who trace them.
+//! DNS lookups for sender checks, with optional tracing of queries and results.
 
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -6,12 +6,12 @@ use std::net::IpAddr;
 use convoy_dns::{DnsError, Family, Resolve};
 use convoy_mailauth::spf::{Answer, Ask, Question};
 
-/// Questions that are told; a check may ask a hundred.
+/// Maximum number of traced queries. One check may make a hundred.
 const LINES_MAX: usize = 50;
-/// Characters that are told of an answer.
+/// Maximum characters in a trace line.
 const SHOWN_CHARS: usize = 300;
 
-/// The DNS as one check sees it.
+/// The resolver used by one check. It records the queries if tracing is enabled.
 pub(super) struct Look<'a> {
     resolver: &'a dyn Resolve,
     lines: Option<Vec<String>>,
@@ -22,7 +22,7 @@ impl<'a> Look<'a> {
         Self { resolver, lines: is_traced.then(Vec::new) }
     }
 
-    /// What was asked, if that is to be told.
+    /// The trace lines, if tracing is enabled.
     pub(super) fn told(self) -> Option<Vec<String>> {
         self.lines
     }
@@ -62,7 +62,8 @@ impl<'a> Look<'a> {
             Ok(found) => found.iter().map(T::to_string).collect::<Vec<_>>().join(", "),
             Err(error) => format!("({error})"),
         };
-        // It stands in the log and in a header: one line, whatever others have in their DNS.
+        // The line goes into the log and a header field, so untrusted DNS data is reduced to one
+        // line of printable ASCII.
         let line = format!("{kind} {name}: {found}");
         let plain = |c: char| if c == ' ' || c.is_ascii_graphic() { c } else { '?' };
         lines.push(line.chars().take(SHOWN_CHARS).map(plain).collect());

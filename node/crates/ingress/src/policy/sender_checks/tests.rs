@@ -1,4 +1,4 @@
-//! What comes of checks, by what the DNS says and when it says nothing.
+//! Tests of the sender checks against fake DNS data, including failures and timeouts.
 
 use std::collections::HashMap;
 
@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 
 use super::*;
 
-/// Records by their names; those of `slow.example` never come.
+/// A fake DNS zone. Queries for names that start with `slow` never complete.
 #[derive(Default)]
 struct Zone {
     texts: HashMap<&'static str, &'static str>,
@@ -84,7 +84,7 @@ fn claim(source: &str, sender: &str) -> Claim {
     }
 }
 
-/// The first result, and the code of the refusal.
+/// Runs the sender checks and returns the first result and the code of the rejection reply.
 async fn look(source: &str, sender: &str, client: &str) -> (String, Option<u16>) {
     let claim = claim(source, sender);
     let (findings, refusal) = checks().sender(&claim, client.parse().unwrap()).await;
@@ -94,7 +94,7 @@ async fn look(source: &str, sender: &str, client: &str) -> (String, Option<u16>)
 }
 
 #[tokio::test]
-async fn a_policy_decides_who_is_refused_as_far_as_the_source_says() {
+async fn spf_results_reject_mail_as_the_source_configures() {
     let spf = "check-spf-inbound yes\n";
     let lenient = "check-spf-inbound yes\nreject-spf-check-fail no\n\
         reject-spf-check-temperror no\nreject-spf-check-permerror no\n";
@@ -118,7 +118,7 @@ async fn a_policy_decides_who_is_refused_as_far_as_the_source_says() {
 }
 
 #[tokio::test]
-async fn a_client_is_known_by_a_name_that_leads_back() {
+async fn iprev_requires_forward_confirmed_reverse_dns() {
     let strict = "check-iprev-inbound yes\nreject-iprev-check-fail yes\n\
         reject-iprev-check-temperror yes\nreject-iprev-check-permerror yes\n";
     for (client, result, code) in [
@@ -135,7 +135,7 @@ async fn a_client_is_known_by_a_name_that_leads_back() {
 }
 
 #[tokio::test]
-async fn header_and_log_tell_what_was_asked_where_that_is_wanted() {
+async fn traced_dns_queries_appear_in_the_header_and_the_log() {
     let source = "check-spf-inbound yes\ntrace-spf-check yes\ncheck-iprev-inbound yes\n";
     let client = [192, 0, 2, 1].into();
     let (findings, _) = checks().sender(&claim(source, "<a@good.example>"), client).await;
@@ -156,7 +156,7 @@ async fn header_and_log_tell_what_was_asked_where_that_is_wanted() {
 }
 
 #[tokio::test]
-async fn messages_are_the_same_after_a_look_at_their_signatures() {
+async fn dkim_verification_leaves_the_message_unchanged() {
     let signature = "DKIM-Signature: v=1; a=rsa-sha256; d=DOMAIN; s=x; h=from; bh=AAAA; b=AAAA\r\n";
     for (domain, expected) in
         [("", "dkim=none"), ("good.example", "dkim=permerror reason=\"there is no key\"")]
@@ -177,14 +177,14 @@ async fn messages_are_the_same_after_a_look_at_their_signatures() {
 }
 
 #[tokio::test]
-async fn a_key_that_does_not_come_is_a_temporary_error() {
+async fn a_dkim_key_lookup_timeout_is_a_temporary_error() {
     let mut text = String::new();
     for selector in ["slow", "down", "x"] {
         text.push_str(&format!(
             "DKIM-Signature: v=1; a=rsa-sha256; d=b.example; s={selector}; h=from; bh=AAAA; b=AAAA\r\n"
         ));
     }
-    // The first one is waited for, and after it there is no time left.
+    // The first lookup hangs and uses up the timeout for all three.
     let mut message = BytesMut::zeroed(HEADROOM_BYTES);
     message.extend_from_slice(format!("{text}From: a@b.example\r\n\r\n").as_bytes());
     let findings =

@@ -1,4 +1,5 @@
-//! Sessions may last for days. From one message to the next they take over what a reload has changed.
+//! Configuration reload for open connections. A session may last for days, so it picks up a new
+//! configuration between messages.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use crate::policy::auth;
 use crate::policy::relay::RelayRules;
 use crate::smtp::listener::ListenerState;
 
-/// What the machine of a connection goes by.
+/// Builds the state machine's setup from the configuration.
 pub(super) fn setup(config: &Arc<Config>, listener: &ListenerState, client: IpAddr) -> Setup {
     Setup {
         host_name: config.server.host_name.clone(),
@@ -24,8 +25,8 @@ pub(super) fn setup(config: &Arc<Config>, listener: &ListenerState, client: IpAd
 }
 
 impl Connection {
-    /// Takes over the configuration of now, unless a message is under way. Mail that was taken for a
-    /// virtual MTA that is gone would bounce.
+    /// Switches to the current configuration, unless a message is in progress. Otherwise mail could
+    /// be accepted for a virtual MTA that no longer exists, and would bounce.
     pub(super) fn follow(&mut self) {
         let generation = self.shared.generation();
         if generation == self.generation || !self.server.is_between_messages() {
@@ -34,7 +35,8 @@ impl Connection {
         let (config, listener) = (self.shared.config.load_full(), self.place.load_full());
         let identify = |identity: &Identity| {
             let user = config.users.get(&identity.user)?;
-            // Passwords are changed when others know them.
+            // A password is typically changed because it leaked, so the change invalidates existing
+            // logins.
             let is_proved = self.config.users.get(&identity.user)?.method == user.method;
             let source = listener.settings.source.as_deref();
             is_proved.then(|| auth::identity(&config, self.client, source, user))

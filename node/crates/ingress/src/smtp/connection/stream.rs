@@ -1,4 +1,4 @@
-//! What a conversation goes over: a socket, with TLS or without.
+//! The client stream: a socket with or without TLS.
 
 use std::io::ErrorKind;
 use std::mem::MaybeUninit;
@@ -10,23 +10,23 @@ use tokio_rustls::server::TlsStream;
 
 use super::Socket;
 
-/// A stream to a client, and the socket below.
+/// A stream to a client that gives access to its underlying socket.
 pub(super) trait Wire: AsyncRead + AsyncWrite + Unpin {
-    /// The socket.
+    /// The underlying TCP socket.
     fn socket(&self) -> &TcpStream;
 
-    /// Has anything come that was not read, or the end? Asked of the system: the runtime hears of it only
-    /// when this thread has nothing to do.
+    /// Whether unread data or the end of the stream is pending. This peeks at the socket directly,
+    /// because the async runtime polls it only when this thread is idle.
     fn has_news(&self) -> bool {
         let seen = SockRef::from(self.socket()).peek(&mut [MaybeUninit::uninit()]);
         !matches!(seen, Err(error) if error.kind() == ErrorKind::WouldBlock)
     }
 
-    /// Acknowledges at once what has come. The system waits for 40 ms, in case there is an answer that the
-    /// acknowledgement could go with. A client's system may keep the end of a text as long, if that was
-    /// written by itself (Nagle's algorithm).
+    /// Sends the TCP ACK for received data immediately. The kernel otherwise delays it by 40 ms to
+    /// piggyback it on a reply, and Nagle's algorithm on the client holds back a separately written
+    /// end of message for that long.
     fn acknowledge(&self) {
-        // A socket that refuses this works, only more slowly.
+        // If this fails the socket still works, only more slowly.
         let _ = SockRef::from(self.socket()).set_tcp_quickack(true);
     }
 }

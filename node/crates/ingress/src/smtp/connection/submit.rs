@@ -1,4 +1,4 @@
-//! What a client has sent goes to the queue, and the answer back to the machine.
+//! Submits received messages to the queue and passes the result back to the state machine.
 
 use std::time::Duration;
 
@@ -20,13 +20,13 @@ use crate::policy::sender_checks::Findings;
 use crate::submission::qualify::complete;
 use crate::submission::{Entrance, Passage};
 
-/// Bytes of a message that `log-data` shows.
+/// Maximum bytes of a message logged under `log-data`.
 const MAX_LOGGED_BYTES: usize = 64 * 1024;
-/// How long to wait for what has come to the socket, which may be half of a record of TLS.
+/// How long to wait for data that has reached the socket, which may be an incomplete TLS record.
 const LOOK: Duration = Duration::from_millis(1);
 
 impl Connection {
-    /// Looks at who sends; gives the reply if that is not to be taken.
+    /// Runs the sender checks. Returns the rejection reply if the sender is refused.
     pub(super) async fn check(&mut self, claim: &mut Claim) -> Option<Reply> {
         if let ReversePath::Address(sender) = &mut claim.sender {
             complete(&self.config, &claim.settings, sender);
@@ -37,13 +37,15 @@ impl Connection {
         refusal
     }
 
-    /// What was found out about who sends the message at hand; none where nothing is looked at.
+    /// Takes the check results for the current message. Returns `None` if the source enables no
+    /// checks.
     fn take_findings(&mut self, checks: &InboundChecks) -> Option<Findings> {
         if !checks.any() {
             return None;
         }
         let found = std::mem::take(&mut self.findings);
-        // Whoever has logged in since may have begun this message without a look at it.
+        // A client that has authenticated since the last check may have started this message
+        // unchecked, so stale results are dropped.
         let mut findings = if checks.of_senders() { found } else { Findings::default() };
         findings.speakers = self.shared.speakers(&self.config);
         Some(findings)
@@ -53,8 +55,7 @@ impl Connection {
         findings.lines().iter().for_each(|line| info!("({}) {line}", self.number));
     }
 
-    /// Stores a message; one for each recipient where they get return paths of their own (`VERP`,
-    /// `verp-default`).
+    /// Stores a message, or one message per recipient if VERP applies (`VERP`, `verp-default`).
     pub(super) async fn submit<S: Wire>(&mut self, stream: &mut S, mut incoming: Box<Incoming>) {
         if incoming.settings.log_data {
             self.log_text(&incoming.body[HEADROOM_BYTES..]);
@@ -102,8 +103,8 @@ impl Connection {
         Passage { entrance: Entrance::Smtp, client: self.client, local }
     }
 
-    /// Has the client gone while its mail was stored? Its end is behind all that it has sent ahead, which
-    /// is read for that as far as there is room.
+    /// Whether the client disconnected while its mail was being stored. The end of the stream comes
+    /// after any pipelined input, so that input is read first, as far as the buffer allows.
     async fn has_hung_up<S: Wire>(&mut self, stream: &mut S) -> bool {
         while self.input.len() < MAX_BUFFERED_BYTES && stream.has_news() {
             self.input.reserve(READ_BYTES);
@@ -118,13 +119,15 @@ impl Connection {
         false
     }
 
-    /// What stands for a message that the machine has given away.
+    /// Takes the memory lease for the message that the state machine has handed over, leaving an
+    /// empty one.
     fn take_lease(&mut self) -> ByteLease {
         let fresh = self.shared.admission.lease();
         std::mem::replace(&mut self.lease, fresh)
     }
 
-    /// Lets the machine answer, and finds out whether the answer will arrive, as far as can be seen.
+    /// Passes the result to the state machine, and checks as far as possible whether the reply will
+    /// reach the client.
     async fn answer<S: Wire>(&mut self, stream: &mut S, submitted: Submitted) {
         let result = match submitted {
             Submitted::Stored { id, unconfirmed } => {
@@ -136,13 +139,14 @@ impl Connection {
         self.server.submitted(monotonic(), result);
         let Some(known) = self.unconfirmed else { return };
         if self.has_hung_up(stream).await {
-            // That it has sent QUIT ahead does not say that it has the answer. What it sends again is the
-            // same. Who has only ended its own side still reads the answer.
+            // A pipelined QUIT does not show that the client received the reply, so treat a
+            // resubmission as a duplicate. The reply is still sent, since a client that only
+            // half-closed can read it.
             self.unconfirmed = None;
             self.shared.remember(known);
         } else if !known.is_named {
-            // Many clients hang up behind the answer, and may send the same again on purpose: only a
-            // `Message-ID` tells that from a repetition.
+            // Many clients disconnect right after the reply and may deliberately send the same
+            // content again. Without a `Message-ID` that cannot be distinguished from a duplicate.
             self.unconfirmed = None;
             self.shared.confirmed(known);
         }

@@ -24,7 +24,8 @@ const LETTER: &str = "From: user@x.example\nSubject: hi\n\nhello\n";
 const FILES: &str = "host-name mta.example\n<acct-file a.csv>\n records rb, rs, f\n \
     record-fields rb *, header_X-Campaign\n record-fields f *, arf_Source-IP\n</acct-file>\n";
 
-/// Processors for `bounces.sender.example` and `fbl.sender.example`, with these lines each.
+/// A configuration with a bounce processor for `bounces.sender.example` and an FBL processor for
+/// `fbl.sender.example`, each with the given extra lines.
 fn config(bounces: &str, complaints: &str) -> Config {
     let text = format!(
         "{FILES}<bounce-processor>\n{bounces}\n<address-list>\n domain bounces.sender.example\n \
@@ -34,10 +35,10 @@ fn config(bounces: &str, complaints: &str) -> Config {
     Config::from_text(&text).unwrap()
 }
 
-/// Receives `text`, lines with LF, for these recipients.
+/// Builds the submission of `text`, which has LF line endings, for these recipients.
 fn accept(config: &Config, recipients: &[&str], text: &str) -> Submission {
     let client = IpAddr::from([192, 0, 2, 25]);
-    let Ok(Command::Mail(mail)) = Command::parse(b"MAIL FROM:<>") else { panic!("no MAIL") };
+    let Ok(Command::Mail(mail)) = Command::parse(b"MAIL FROM:<>") else { panic!("not a MAIL command") };
     let rcpt = |address: &&str| match Command::parse(format!("RCPT TO:<{address}>").as_bytes()) {
         Ok(Command::Rcpt(rcpt)) => rcpt,
         other => panic!("{other:?}"),
@@ -64,20 +65,20 @@ fn accept(config: &Config, recipients: &[&str], text: &str) -> Submission {
         .unwrap()
 }
 
-/// Where a message goes: recipient and queue of each.
+/// The address and queue of each recipient.
 fn goes(submission: &Submission) -> Vec<String> {
     let shown = |one: &convoy_message::Recipient| format!("{} {}", one.address, one.queue);
     submission.envelope.recipients.iter().map(shown).collect()
 }
 
 #[test]
-fn a_bounce_is_told_and_ends() {
+fn a_bounce_is_logged_and_discarded() {
     let to = "news-user=example.org@bounces.sender.example";
     let submission = accept(&config("", ""), &[to], fixture!("postfix"));
     assert_eq!(goes(&submission), [format!("{to} {{bounceprocessor}}/{{default}}")]);
     assert_eq!(submission.envelope.recipients[0].notify, Notify::Never);
     let stored = String::from_utf8_lossy(&submission.body).into_owned();
-    assert!(stored.ends_with("@relay.example.org>\r\n\r\n"), "only the header: {stored}");
+    assert!(stored.ends_with("@relay.example.org>\r\n\r\n"), "only the header should be stored: {stored}");
     let expected = Record {
         message: Some(MessageId(1)),
         orig: to.to_owned(),
@@ -104,7 +105,7 @@ fn a_bounce_is_told_and_ends() {
 }
 
 #[test]
-fn what_is_no_failure_is_a_status() {
+fn a_dsn_that_is_not_a_failure_is_logged_as_remote_status() {
     let told = |text: &str| {
         let records = accept(&config("", ""), &["a@bounces.sender.example"], text).records;
         let row = |one: Record| (one.kind.short(), one.dsn_action, one.bounce_cat);
@@ -135,7 +136,7 @@ fn a_complaint_has_a_row_for_each_recipient() {
 }
 
 #[test]
-fn senders_tell_recipients_that_a_report_hides() {
+fn verp_recovers_recipients_that_a_report_omits() {
     let config = config("", "");
     let complaint = accept(&config, &["abuse@fbl.sender.example"], fixture!("arf-redacted"));
     assert_eq!(complaint.records[0].rcpt, "user@example.com");
@@ -146,7 +147,7 @@ fn senders_tell_recipients_that_a_report_hides() {
 }
 
 #[test]
-fn mail_goes_where_its_processor_says() {
+fn mail_is_delivered_forwarded_or_discarded_as_its_processor_specifies() {
     let on = "a@bounces.sender.example bounces.sender.example/{default}";
     let end = "a@bounces.sender.example {bounceprocessor}/{default}";
     let forwarded = "boss@x.example x.example/{default}";
@@ -161,9 +162,9 @@ fn mail_goes_where_its_processor_says() {
         ("deliver-unmatched-email no", LETTER, &[end], 0),
         (forward, LETTER, &[forwarded], 0),
         (both.as_str(), LETTER, &[on, forwarded], 0),
-        // A complaint is nothing that a processor of bounces looks for.
+        // A bounce processor treats a complaint as unmatched mail.
         (forward, fixture!("arf"), &[forwarded], 0),
-        // What cannot be read is not thrown away.
+        // A malformed report is not discarded.
         ("deliver-unmatched-email no", fixture!("nobody"), &[on], 0),
         (errors, fixture!("nobody"), &[forwarded], 0),
     ] {
@@ -180,7 +181,7 @@ fn mail_goes_where_its_processor_says() {
 }
 
 #[test]
-fn recipients_of_other_mail_are_not_concerned() {
+fn recipients_without_a_processor_are_unaffected() {
     let config = config("forward-unmatched-to boss@x.example", "");
     let to =
         ["first@y.example", "a@bounces.sender.example", "b@bounces.sender.example", "z@y.example"];
@@ -193,14 +194,14 @@ fn recipients_of_other_mail_are_not_concerned() {
         submission.body.ends_with(b"hello\r\n\r\n--7E1D9B0016.1794903164/relay.example.org--\r\n")
     );
     let orig: Vec<_> = submission.records.iter().map(|row| row.orig.as_str()).collect();
-    assert_eq!(orig, ["a@bounces.sender.example"], "one report, one row");
+    assert_eq!(orig, ["a@bounces.sender.example"], "one report must yield one row");
 
     let submission = accept(&config, &to, LETTER);
     assert_eq!(goes(&submission), [first, last, "boss@x.example x.example/{default}"]);
 }
 
 #[test]
-fn rows_that_no_file_wants_are_not_made() {
+fn no_rows_are_created_if_no_accounting_file_logs_them() {
     let text = "<bounce-processor>\n<address-list>\n domain b.example\n</address-list>\n\
                 </bounce-processor>\n";
     let config = Config::from_text(text).unwrap();
@@ -208,7 +209,7 @@ fn rows_that_no_file_wants_are_not_made() {
 }
 
 #[test]
-fn expressions_read_what_is_no_usual_report() {
+fn custom_patterns_parse_non_standard_reports() {
     const LETTER: &str = "Subject: [SpamCop]\n\nEmail from 1.2.3.4 / Fri\nto a@x.example\n\n\
         [ Offending message ]\n-----\nX-Campaign: 4711\n\nhello\n";
     let section = |kind: &str, file: &str| {
@@ -232,7 +233,7 @@ fn expressions_read_what_is_no_usual_report() {
     assert_eq!(row.report.as_ref().unwrap().format, "f");
     let on = "a@bounce.example bounce.example/{default}";
     assert_eq!(goes(&submission), [on, "b@feedback-loop.example {feedbackloop}/{default}"]);
-    // A usual report needs none of it.
+    // A standard report is parsed without the custom patterns.
     let usual = accept(&config, &["b@feedback-loop.example"], fixture!("arf"));
     assert_eq!(usual.records[0].report.as_ref().unwrap().format, "arf");
 }

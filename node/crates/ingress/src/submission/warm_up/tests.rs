@@ -17,7 +17,7 @@ const CONFIG: &str = "host-name mta.example\n\
     <virtual-mta new1>\n</virtual-mta>\n\
     <virtual-mta new2>\n <domain d.example>\n queue-to rolled.example\n</domain>\n</virtual-mta>\n";
 
-/// Counts what it gives away, and may not answer at all.
+/// A fake meta group that counts the quota it grants and can be set to fail.
 #[derive(Default)]
 struct Counter {
     given: Mutex<HashMap<(String, String), u64>>,
@@ -38,7 +38,7 @@ impl Meta for Counter {
         let Some(Kind::ClaimWarmUp(claim)) = change.0.kind else { panic!("{change:?}") };
         async move {
             self.asked.fetch_add(1, Ordering::SeqCst);
-            // Others come while it is looked for.
+            // Yield, so that other messages arrive while the request is in flight.
             tokio::task::yield_now().await;
             if self.is_silent {
                 return Err(ReportError::LostLeadership);
@@ -67,7 +67,7 @@ struct Case {
     warm_up: WarmUp,
 }
 
-/// A virtual MTA or a queue that is `busy` cannot send now.
+/// Builds a test case in which the virtual MTA or queue named `busy` cannot send.
 fn case(counter: Counter, busy: &'static str) -> Case {
     let counter = Arc::new(counter);
     let meta = Arc::clone(&counter) as Arc<dyn Meta>;
@@ -79,7 +79,8 @@ fn case(counter: Counter, busy: &'static str) -> Case {
 }
 
 impl Case {
-    /// The queues of a message to these recipients; its rows must name the same ones.
+    /// Returns the queues assigned to these recipients, and asserts that the receipt rows name the
+    /// same queues.
     async fn queues(&self, to: &[&str]) -> Vec<String> {
         let mut submission = submission(1, to, "x");
         for recipient in &mut submission.envelope.recipients {
@@ -99,7 +100,7 @@ impl Case {
 }
 
 #[tokio::test]
-async fn cold_ones_take_turns_until_each_has_its_number() {
+async fn cold_vmtas_are_used_round_robin_until_their_quotas_run_out() {
     let case = case(Counter::default(), "");
     for expected in ["c.example/new1", "c.example/new2"].repeat(3) {
         assert_eq!(case.queues(&["a@c.example"]).await, [expected]);
@@ -109,16 +110,16 @@ async fn cold_ones_take_turns_until_each_has_its_number() {
         assert_eq!(case.queues(&["a@c.example"]).await, ["c.example/v1"]);
     }
     let more = case.counter.asked.load(Ordering::SeqCst) - asked;
-    assert_eq!(more, 2, "once it is known that a day has no more, nobody asks again");
+    assert_eq!(more, 2, "an exhausted quota must not be requested again that day");
     assert_eq!(case.queues(&["a@big.example"]).await, ["big.example/v1"]);
 }
 
 #[tokio::test]
-async fn recipients_stay_together_as_far_as_there_is_enough() {
+async fn recipients_stay_together_while_the_quota_covers_them() {
     let case = case(Counter::default(), "");
     let to = ["a@d.example", "b@d.example", "c@d.example", "a@e.example", "d@d.example"];
     let queues = case.queues(&to).await;
-    // The second one has another queue for this domain.
+    // The second cold virtual MTA has a `queue-to` for this domain.
     let (first, second) = ("d.example/new1", "rolled.example/new2");
     assert_eq!(queues, [first, first, first, "e.example/new1", second]);
     let queues = case.queues(&to[..3]).await;
@@ -126,21 +127,21 @@ async fn recipients_stay_together_as_far_as_there_is_enough() {
 }
 
 #[tokio::test]
-async fn one_that_cannot_send_is_passed_over() {
+async fn a_cold_vmta_that_cannot_send_is_skipped() {
     let case = case(Counter::default(), "new1");
     for expected in [["c.example/new2"; 3], ["c.example/v1"; 3]].concat() {
         assert_eq!(case.queues(&["a@c.example"]).await, [expected]);
     }
 }
 
-/// Each domain is its own exchanger.
+/// Adds a rollup list. In the fake DNS, each domain is its own MX host.
 fn rolled_up(case: Case) -> Case {
     let list = "<mx-rollup-list>\n mx r.example big.rollup\n</mx-rollup-list>\n";
     Case { config: Config::from_text(&format!("{CONFIG}{list}")).unwrap(), ..case }
 }
 
 #[tokio::test]
-async fn the_cold_queue_of_a_rollup_may_be_busy() {
+async fn a_cold_rollup_queue_that_cannot_send_is_skipped() {
     let case = rolled_up(case(Counter::default(), "big.rollup/new1"));
     case.warm_up.around.exchangers.of("r.example").await.unwrap();
     for expected in [["big.rollup/new2"; 3], ["big.rollup/v1"; 3]].concat() {
@@ -149,7 +150,7 @@ async fn the_cold_queue_of_a_rollup_may_be_busy() {
 }
 
 #[tokio::test]
-async fn a_domain_counts_once_it_is_known_whether_a_rollup_has_it() {
+async fn a_domain_is_diverted_only_once_its_rollup_is_known() {
     let case = rolled_up(case(Counter::default(), ""));
     for (domain, expected) in [("r.example", "big.rollup/new1"), ("c.example", "c.example/new1")] {
         let to = format!("a@{domain}");
@@ -162,17 +163,17 @@ async fn a_domain_counts_once_it_is_known_whether_a_rollup_has_it() {
 }
 
 #[tokio::test]
-async fn messages_that_come_together_share_an_answer() {
+async fn concurrent_messages_share_one_quota_request() {
     let case = case(Counter::default(), "new2");
     let sent = (0..50).map(|_| case.queues(&["a@c.example"]));
     let queues = join_all(sent).await.concat();
     assert_eq!(queues.iter().filter(|queue| *queue == "c.example/new1").count(), 3);
     let asked = case.counter.asked.load(Ordering::SeqCst);
-    assert!(asked <= 3, "{asked} questions");
+    assert!(asked <= 3, "{asked} quota requests");
 }
 
 #[tokio::test]
-async fn without_an_answer_mail_goes_by_the_warm_one_at_once() {
+async fn mail_uses_the_warm_vmta_at_once_after_a_failed_quota_request() {
     let case = case(Counter { is_silent: true, ..Counter::default() }, "");
     for _ in 0..10 {
         assert_eq!(case.queues(&["a@c.example"]).await, ["c.example/v1"]);

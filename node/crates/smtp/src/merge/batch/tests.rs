@@ -1,4 +1,4 @@
-//! What recipients of a merge get.
+//! Tests of the messages that a merge expands to.
 
 use convoy_config::settings::Config;
 
@@ -20,7 +20,7 @@ fn rcpt(address: &str) -> RcptTo {
     }
 }
 
-/// A merge to Ann with these variables.
+/// Builds a merge for the single recipient Ann, with these variables.
 fn batch(begin: &str, variables: &str, parts: &[(u16, &str)]) -> Batch {
     let mail = mail(begin);
     let variables = match variables {
@@ -49,7 +49,7 @@ fn terms(expands_undefined: bool) -> Terms {
 const BEGIN: &str = "XMRG FROM:<news@b.example> ENVID=e1";
 
 #[test]
-fn names_become_values_once() {
+fn variables_are_expanded_once_and_not_recursively() {
     let check = |variables: &str, text: &str, expected: &str| {
         let batch = batch(BEGIN, variables, &[(1, text)]);
         let (ann, terms) = (&batch.recipients[0], terms(true));
@@ -66,7 +66,7 @@ fn names_become_values_once() {
 }
 
 #[test]
-fn undefined_names_may_stay() {
+fn undefined_variables_can_be_left_as_written() {
     let batch = batch(BEGIN, "a=1", &[(1, "[a] [Endif] [*vmta]")]);
     let (ann, terms) = (&batch.recipients[0], terms(false));
     let body = batch.message(ann, &terms, 0).body;
@@ -75,7 +75,7 @@ fn undefined_names_may_stay() {
 }
 
 #[test]
-fn recipients_get_the_parts_that_they_chose() {
+fn recipients_get_their_selected_parts() {
     let parts = [(1, "A: [x]\r\n"), (2, "\r\ntwo\r\n"), (3, "B: b\r\n\r\nthree\r\n")];
     let check = |variables: &str, whole: &str, header: &str| {
         let batch = batch(BEGIN, variables, &parts);
@@ -92,7 +92,7 @@ fn recipients_get_the_parts_that_they_chose() {
 }
 
 #[test]
-fn the_envelope_is_that_of_the_recipient() {
+fn each_recipient_gets_its_own_envelope() {
     let check = |begin: &str, variables: &str, sender: &str| {
         let batch = batch(begin, variables, &[(1, "x\r\n")]);
         let incoming = batch.header(&batch.recipients[0], &terms(true));
@@ -112,7 +112,7 @@ fn the_envelope_is_that_of_the_recipient() {
 }
 
 #[test]
-fn a_return_path_that_would_be_too_long_is_none() {
+fn a_verp_address_that_is_too_long_is_an_error() {
     let mail = mail("XMRG FROM:<news@b.example> VERP");
     let long = rcpt(&format!("{}@c.example", "x".repeat(240)));
     assert!(Personal::new(&mail, mail.verp, long, Variables::default()).is_err());

@@ -11,7 +11,7 @@ fn text(body: Body) -> Result<Vec<u8>, Fault> {
     }
 }
 
-/// Reads in one piece and octet by octet; both must agree.
+/// Reads the input both at once and octet by octet, and asserts that the results agree.
 fn read_data(input: &[u8]) -> (usize, bool, Result<Vec<u8>, Fault>) {
     let mut whole = DataReader::new(Body::new(NO_LIMIT, None));
     let (taken, ended) = whole.read(input);
@@ -25,7 +25,7 @@ fn read_data(input: &[u8]) -> (usize, bool, Result<Vec<u8>, Fault>) {
 }
 
 #[test]
-fn only_a_dot_between_line_ends_ends_a_message() {
+fn only_crlf_dot_crlf_ends_a_message() {
     fn check(input: &[u8], expected: &[u8]) {
         let (taken, ended, content) = read_data(input);
         assert!(ended && taken == input.len(), "{input:?}");
@@ -41,7 +41,7 @@ fn only_a_dot_between_line_ends_ends_a_message() {
 }
 
 #[test]
-fn other_endings_are_content_that_is_refused() {
+fn other_endings_are_content_and_cause_rejection() {
     for ending in [
         &b"\n.\n"[..],
         b"\n.\r\n",
@@ -61,13 +61,13 @@ fn other_endings_are_content_that_is_refused() {
 }
 
 #[test]
-fn what_follows_the_end_is_left() {
+fn input_after_the_end_of_data_is_not_consumed() {
     let (taken, ended, content) = read_data(b"a\r\n.\r\nMAIL FROM:<>\r\n");
     assert_eq!((taken, ended, content.as_deref()), (6, true, Ok(&b"a\r\n"[..])));
 }
 
 #[test]
-fn a_body_over_the_limit_is_dropped_and_read_on() {
+fn an_oversized_message_is_discarded_but_read_to_its_end() {
     let mut reader = DataReader::new(Body::new(3, Some(u64::MAX)));
     assert_eq!(reader.read(b"a\r\n"), (3, false));
     assert_eq!(reader.body.held_bytes(), HEADROOM_BYTES + 3);
@@ -78,7 +78,7 @@ fn a_body_over_the_limit_is_dropped_and_read_on() {
 }
 
 #[test]
-fn no_more_is_set_aside_than_a_message_may_have() {
+fn preallocation_is_capped_by_the_size_limit() {
     let mut body = Body::new(100_000, Some(u64::MAX));
     body.push(&[b'x'; 90_000]);
     let Body::Kept { buffer, .. } = body else { panic!("dropped") };
@@ -87,7 +87,7 @@ fn no_more_is_set_aside_than_a_message_may_have() {
 }
 
 #[test]
-fn chunks_keep_dots_and_sound_lines() {
+fn chunks_keep_dots_and_must_have_valid_line_endings() {
     fn check(chunks: &[&[u8]], expected: Result<&[u8], Fault>) {
         let mut reader = ChunkReader::new(Body::new(NO_LIMIT, None));
         for chunk in chunks {
@@ -109,7 +109,7 @@ fn chunks_keep_dots_and_sound_lines() {
 }
 
 #[test]
-fn lines_end_with_crlf_alone() {
+fn command_lines_must_end_with_crlf() {
     assert_eq!(first_line(b"NOOP\r\nx", 10), Line::Whole(b"NOOP", 6));
     assert_eq!(first_line(b"\r\n", 10), Line::Whole(b"", 2));
     assert_eq!(first_line(b"NOOP\r", 10), Line::Partial);
@@ -121,9 +121,10 @@ fn lines_end_with_crlf_alone() {
 }
 
 proptest! {
-    /// The rule said slowly: the first CRLF `.` CRLF ends, counting from a CRLF before the text.
+    /// Compares the reader with a naive reference: with a CRLF prepended, the first CRLF `.` CRLF
+    /// ends the message.
     #[test]
-    fn the_reader_agrees_with_a_plain_search(input in "[\r\n.a]{0,40}") {
+    fn the_reader_agrees_with_a_naive_search(input in "[\r\n.a]{0,40}") {
         let framed = format!("\r\n{input}");
         let end = framed.find("\r\n.\r\n");
         let (taken, ended, content) = read_data(input.as_bytes());
