@@ -1,4 +1,5 @@
-//! The command line. Verbs may be shortened as long as they stay clear: `mtactl sh ver`.
+//! Command-line definition of `mtactl`. Commands may be abbreviated to any unambiguous prefix:
+//! `mtactl sh ver`.
 
 mod acct;
 mod config;
@@ -38,17 +39,17 @@ use crate::output::Form;
 const ABOUT: &str = "Administers a Convoy node";
 
 const EXIT_CODES: &str = "\
-Queues are named DOMAIN/VMTA. Without /VMTA, the virtual MTA {default} is meant. In patterns, *
-stands for any run of characters: yahoo.com/*, */customer1, '*/*' (quote it from the shell).
+Queues are named DOMAIN/VMTA. Without /VMTA, the virtual MTA is {default}. In patterns, * matches
+any sequence of characters: yahoo.com/*, */customer1, '*/*' (quote it for the shell).
 
 Exit codes:
-  0  done
-  1  refused or failed; the message says why
-  2  wrong usage
+  0  success
+  1  the command was rejected or failed; the message says why
+  2  usage error
   3  the node cannot be reached
 
-From another machine, --node and --credentials (or MTACTL_NODE and MTACTL_CREDENTIALS) reach the
-cluster listener of any node, with credentials that `mtactl cluster operator` made.
+From another machine, use --node and --credentials (or MTACTL_NODE and MTACTL_CREDENTIALS) to
+connect to the cluster listener of any node. `mtactl cluster operator` issues the credentials.
 
 Examples:
   mtactl status
@@ -58,31 +59,32 @@ Examples:
   mtactl --dom show status
   mtactl --local show queues
 
-Any node answers for the whole cluster. Nodes that do not answer are named below the answer.";
+Any node answers for the whole cluster. Nodes that do not respond are listed below the output.";
 
-/// Arguments of `mtactl`. Those that all commands have stand behind a command's own in its help.
+/// Arguments of `mtactl`. In the help of a command, global options are listed after the command's
+/// own.
 #[derive(Debug, Parser)]
 #[command(name = "mtactl", version, about = ABOUT, after_help = EXIT_CODES, max_term_width = 100)]
 #[command(infer_subcommands = true, infer_long_args = true, disable_help_subcommand = true)]
 pub(crate) struct Cli {
-    /// Unix socket of the node (its `admin-socket`); the environment's MTACTL_SOCKET sets it too
+    /// Unix socket of the node (its `admin-socket`); can also be set with MTACTL_SOCKET
     #[arg(long, global = true, env = "MTACTL_SOCKET", hide_env = true, value_name = "PATH")]
     #[arg(display_order = 101)]
     #[arg(default_value = "/run/convoy/mtad.sock")]
     pub(crate) socket: PathBuf,
 
-    /// Cluster listener of a node, in place of the socket; MTACTL_NODE sets it too
+    /// Connect to a node's cluster listener instead of the socket; can also be set with MTACTL_NODE
     #[arg(id = "listener", long = "node", global = true, env = "MTACTL_NODE", hide_env = true)]
     #[arg(display_order = 102)]
     #[arg(value_name = "HOST:PORT")]
     pub(crate) node: Option<String>,
 
-    /// File with certificate, key and authority for --node; MTACTL_CREDENTIALS sets it too
+    /// File with the certificate, key and CA for --node; can also be set with MTACTL_CREDENTIALS
     #[arg(long, global = true, env = "MTACTL_CREDENTIALS", hide_env = true, value_name = "FILE")]
     #[arg(display_order = 103)]
     pub(crate) credentials: Option<PathBuf>,
 
-    /// Answer for the asked node alone, and not for the whole cluster
+    /// Apply the command to the connected node only, not to the whole cluster
     #[arg(long, global = true)]
     #[arg(display_order = 104)]
     pub(crate) local: bool,
@@ -92,12 +94,12 @@ pub(crate) struct Cli {
     #[arg(display_order = 105)]
     json: bool,
 
-    /// Print XML as PowerMTA's command does
+    /// Print XML in PowerMTA's format
     #[arg(long, global = true)]
     #[arg(display_order = 106)]
     xml: bool,
 
-    /// Print lines of path.key="value" as PowerMTA's command does
+    /// Print path.key="value" lines in PowerMTA's format
     #[arg(long, global = true)]
     #[arg(display_order = 107)]
     dom: bool,
@@ -107,11 +109,12 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// Reads the command line.
+    /// Parses the command line.
     ///
     /// # Errors
-    /// What clap finds, and options that exclude each other: of those that all commands have, one
-    /// may stand before a command and the other behind it, where clap does not compare them.
+    ///
+    /// Any error from clap, or a conflict between mutually exclusive options. Conflicts are checked
+    /// here because clap does not compare a global option before the subcommand with one after it.
     pub(crate) fn read<T: Into<OsString> + Clone>(
         words: impl IntoIterator<Item = T>,
     ) -> Result<Self, clap::Error> {
@@ -128,14 +131,14 @@ impl Cli {
                 return Err(Self::command().error(ErrorKind::ArgumentConflict, text));
             }
         }
-        // Whoever names a socket means it, whatever node the environment names.
+        // An explicit `--socket` overrides a node set in the environment.
         if typed("socket") {
             cli.node = None;
         }
         Ok(cli)
     }
 
-    /// How the answer is to be written.
+    /// The selected output format.
     pub(crate) const fn form(&self) -> Form {
         match (self.json, self.xml, self.dom) {
             (true, _, _) => Form::Json,
@@ -146,74 +149,74 @@ impl Cli {
     }
 }
 
-/// What to do.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Show traffic, connections and queues
     #[command(after_help = "Examples:\n  mtactl status\n  mtactl --local status")]
     Status,
-    /// Show queues, domains, virtual MTAs, jobs, settings, a message
+    /// Show queues, domains, virtual MTAs, jobs, settings or a message
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl show topqueues\n  mtactl show queues --help")]
     Show(Show),
-    /// Say why mail of a domain does not go, and what to do about it
+    /// Explain why mail for a domain is not being delivered, and what to do about it
     #[command(after_help = why::EXAMPLES)]
     Why(Why),
-    /// List recipients that wait, or hold them, release them, try them now
+    /// List queued recipients, or hold, release or retry them
     #[command(after_help = recipients::LIST_EXAMPLES)]
     List(List),
-    /// Delete recipients that wait; accounting files get a row for each
+    /// Delete queued recipients, writing an accounting row for each
     #[command(after_help = recipients::DELETE_EXAMPLES)]
     Delete(Delete),
-    /// Let mail that waits go on by another virtual MTA
+    /// Move queued mail to another virtual MTA
     #[command(after_help = recipients::REROUTE_EXAMPLES)]
     Reroute(Reroute),
-    /// Stop sending a queue or a job
+    /// Pause delivery for a queue or a job
     #[command(subcommand, infer_subcommands = true)]
     #[command(
         after_help = "Examples:\n  mtactl pause queue 'yahoo.com/*'\n  mtactl pause job spring"
     )]
     Pause(Pause),
-    /// Go on sending a queue or a job
+    /// Resume delivery for a paused queue or job
     #[command(subcommand, infer_subcommands = true)]
     #[command(
         after_help = "Examples:\n  mtactl resume queue 'yahoo.com/*'\n  mtactl resume job spring"
     )]
     Resume(Resume),
-    /// Change the mode of queues
+    /// Switch queues between normal and back-off mode
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl set queue --mode=backoff yahoo.com/customer1")]
     Set(Set),
-    /// Keep queues from using a source address
+    /// Disable a source address for queues
     #[command(subcommand, infer_subcommands = true, after_help = source::EXAMPLES)]
     Disable(Disable),
-    /// Let queues use a source address again
+    /// Re-enable a source address for queues
     #[command(subcommand, infer_subcommands = true, after_help = source::EXAMPLES)]
     Enable(Enable),
-    /// Try queues now instead of at their next time
+    /// Retry queues now instead of at their next retry time
     #[command(after_help = queues::SCHEDULE_EXAMPLES)]
     Schedule(Schedule),
-    /// Read the configuration again, on all nodes; one that finds an error in it stays as it is
+    /// Reload the configuration on all nodes; a node that finds an error keeps its current one
     #[command(
         after_help = "Examples:\n  mtactl config check && mtactl reload\n  mtactl --local reload"
     )]
     Reload,
-    /// Begin a new accounting or log file
+    /// Rotate the accounting files or the log file
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl rotate acct\n  mtactl rotate log")]
     Rotate(Rotate),
-    /// Show the dialogue of the next connection of a queue
+    /// Show the SMTP transcript of a queue's next connection
     #[command(after_help = TRACE_EXAMPLES)]
     Trace(Trace),
-    /// Show how a domain would be reached
+    /// Show the hosts that mail for a domain would be delivered to
     #[command(after_help = RESOLVE_EXAMPLES)]
     Resolve(Resolve),
-    /// Check what receivers look up: policies for senders, names of source addresses, blocklists
+    /// Check SPF, reverse DNS and blocklists of source addresses
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl check sources\n  mtactl check spf 192.0.2.7 \
                             mx1.example.com news@example.com")]
     Check(Check),
-    /// Check a configuration, or give all nodes a new one
+    /// Check a configuration, or push a new one to all nodes
     #[command(subcommand, infer_subcommands = true)]
     #[command(
         after_help = "Examples:\n  mtactl config check\n  mtactl config push cluster.conf\n  \
@@ -222,56 +225,56 @@ pub(crate) enum Command {
     Config(Config),
     /// Save all replicated state except queued mail to a file
     Backup(Backup),
-    /// Bring the state in a backup into this cluster
+    /// Restore the state in a backup file into this cluster
     Restore(Restore),
-    /// The same as `config check`, by its name in PowerMTA
+    /// PowerMTA's name for `config check`
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl test config")]
     Test(Test),
-    /// Forget what is remembered
+    /// Clear the DNS cache
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl clear dnscache")]
     Clear(Clear),
-    /// Start counting from zero
+    /// Reset traffic counters
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl reset counters")]
     Reset(Reset),
-    /// Look at accounting: its state, rows of its files, what they add up to
+    /// Show the accounting status, or search and summarise accounting files
     #[command(subcommand, infer_subcommands = true)]
     #[command(
         after_help = "Examples:\n  mtactl acct status\n  mtactl acct find --rcpt ann@yahoo.com \
                             acct-*.csv\n  mtactl acct stats acct-*.csv"
     )]
     Acct(Acct),
-    /// Show the certificates in use, or read their files again
+    /// Show the certificates in use, or reload them from their files
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl cert show\n  mtactl cert reload")]
     Cert(Cert),
-    /// Hand all partitions over to other nodes and accept no more mail
+    /// Transfer leadership of all partitions to other nodes and stop accepting mail
     #[command(
-        after_help = "Examples:\n  mtactl drain && systemctl stop mtad\n\nIt lasts until the \
-                            program ends, or `mtactl cluster undrain NODE` takes it back."
+        after_help = "Examples:\n  mtactl drain && systemctl stop mtad\n\nThe node stays drained until \
+             mtad exits or you run `mtactl cluster undrain NODE`."
     )]
     Drain,
-    /// Make a cluster, let others in, look at members and groups and change them
+    /// Bootstrap a cluster, add nodes, and show or change members and Raft groups
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl cluster status\n  mtactl cluster drain n2")]
     Cluster(Cluster),
-    /// Look at hosts whose TLS is broken, and forget them
+    /// List hosts whose TLS is recorded as broken, or clear those records
     #[command(subcommand, infer_subcommands = true, after_help = tls::EXAMPLES)]
     Tls(Tls),
     /// Check that all mail is accounted for: accepted = delivered + bounced + deleted + queued
     #[command(after_help = crate::commands::cluster::audit::EXAMPLES)]
     Audit(Audit),
-    /// Look at the MTA-STS policies that the nodes keep, fetch them anew, forget them
+    /// Show, refresh or remove the MTA-STS policies that the nodes have cached
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl sts show\n  mtactl sts refresh example.com")]
     Sts(Sts),
-    /// Check the DNS records of the keys that sign mail
+    /// Check the DNS records of DKIM signing keys
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl dkim check example.com")]
     Dkim(Dkim),
-    /// Look at TLS reports: those that came, those that were sent, what is counted today
+    /// Show TLS reports (TLSRPT): those received, those sent, and today's counts
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl tlsrpt list\n  mtactl tlsrpt show report.eml")]
     Tlsrpt(Tlsrpt),
@@ -279,7 +282,7 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:\n  mtactl completions bash > \
                             /etc/bash_completion.d/mtactl")]
     Completions {
-        /// Which shell
+        /// Shell to print the script for
         shell: clap_complete::Shell,
     },
     /// Print the manual page
@@ -291,28 +294,28 @@ const TRACE_EXAMPLES: &str = "Examples:
   mtactl trace yahoo.com/customer1
   mtactl trace yahoo.com --retry-recipients
 
-The queue is tried now. The command waits until it connects, and ends with that connection. Lines
-received begin with >>>, lines sent with <<<.";
+The queue is retried immediately. The command waits for it to connect and exits when that
+connection closes. Lines received begin with >>>, lines sent with <<<.";
 
 const RESOLVE_EXAMPLES: &str = "Examples:
   mtactl resolve yahoo.com
   mtactl resolve yahoo.com/customer1 --connect
   mtactl resolve example.org --connect --use-dane --use-mta-sts
 
---connect greets each host and tries its encryption as mail would find it, then says QUIT; no mail
-is sent. Each decision comes with its reason.";
+--connect greets each host and negotiates TLS as a delivery would, then sends QUIT; no mail is
+sent. Each decision is shown with its reason.";
 
-/// What to rotate.
+/// Subcommands of `rotate`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Rotate {
-    /// Close the accounting files and begin new ones
+    /// Close the accounting files and start new ones
     #[command(after_help = "Examples:\n  mtactl rotate acct\n  mtactl rotate acct \
                             /var/log/convoy/acct.csv")]
     Acct {
-        /// Only this one, as the configuration names it
+        /// Rotate only this file, named as in the configuration
         file: Option<String>,
     },
-    /// Close the log file and begin a new one
+    /// Close the log file and start a new one
     #[command(after_help = "Examples:\n  mtactl rotate log")]
     Log,
 }
@@ -322,7 +325,7 @@ pub(crate) enum Rotate {
 pub(crate) struct Trace {
     #[arg(value_name = "DOMAIN[/VMTA]", help = queues::WHICH_ONE)]
     pub(crate) queue: String,
-    /// Make its recipients due now, so that there is something to trace
+    /// Make the queue's recipients due now, so that there is a delivery to trace
     #[arg(long)]
     pub(crate) retry_recipients: bool,
 }
@@ -330,43 +333,43 @@ pub(crate) struct Trace {
 /// Options of `resolve`.
 #[derive(Args, Debug)]
 pub(crate) struct Resolve {
-    /// The domain, with a virtual MTA to use its routes
+    /// Domain to resolve; add a virtual MTA to use its routes
     #[arg(value_name = "DOMAIN[/VMTA]")]
     pub(crate) queue: String,
-    /// Connect to each host, and encrypt as mail would be
+    /// Connect to each host and negotiate TLS as a delivery would
     #[arg(long)]
     pub(crate) connect: bool,
-    /// Look at TLSA records, even if the domain's settings do not
+    /// Check TLSA records, even if the domain's settings do not enable DANE
     #[arg(long)]
     pub(crate) use_dane: bool,
-    /// Look at the MTA-STS policy, even if the domain's settings do not
+    /// Check the MTA-STS policy, even if the domain's settings do not enable MTA-STS
     #[arg(long)]
     pub(crate) use_mta_sts: bool,
 }
 
-/// What to test.
+/// Subcommands of `test`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Test {
-    /// Check the configuration that the node would read at a reload
+    /// Check the configuration that a reload would read
     #[command(after_help = "Examples:\n  mtactl test config && mtactl reload")]
     Config,
 }
 
-/// What to forget.
+/// Subcommands of `clear`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Clear {
-    /// Answers of name servers, on all nodes
+    /// Clear cached DNS responses on all nodes
     #[command(after_help = "Examples:\n  mtactl clear dnscache yahoo.com\n  mtactl clear dnscache")]
     Dnscache {
-        /// Only those about this domain and its mail exchangers, not all
+        /// Clear only the entries for this domain and its MX hosts
         domain: Option<String>,
     },
 }
 
-/// What to reset.
+/// Subcommands of `reset`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Reset {
-    /// Traffic, and the tops of traffic and connections
+    /// Reset the traffic counters and the recorded peaks of traffic and connections
     #[command(alias = "status", after_help = "Examples:\n  mtactl reset counters")]
     Counters,
 }
@@ -381,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn options_of_a_command_come_before_those_of_all() {
+    fn command_options_are_listed_before_global_options() {
         let mut command = Cli::command();
         command.build();
         let list = command.find_subcommand_mut("list").unwrap();
@@ -392,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn usage_is_accepted_or_refused() {
+    fn valid_command_lines_parse_and_invalid_ones_fail() {
         for (line, good) in [
             ("status", true),
             ("sh ver", true),
@@ -523,7 +526,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_of_the_manual_are_accepted() {
+    fn commands_in_the_documentation_parse() {
         for page in [include_str!("../../README.md"), include_str!("../../docs/commands.md")] {
             let marked = page.split('`').skip(1).step_by(2);
             let commands: Vec<_> = marked.filter(|text| text.starts_with("mtactl ")).collect();

@@ -1,4 +1,5 @@
-//! The connection to the node: its Unix socket, or mutual TLS to its cluster listener.
+//! The gRPC connection to the node, over its Unix socket or over mutual TLS to its cluster
+//! listener.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,13 +23,13 @@ use tonic::{Request, Status};
 
 use crate::error::Error;
 
-/// The administration service of a node.
+/// A client of the node's admin service.
 pub(crate) type Client = AdminClient<Connection>;
-/// A connection to a node, for any of its services.
+/// A connection to a node, usable for any of its gRPC services.
 pub(crate) type Connection = InterceptedService<Channel, Say>;
 
-/// Says in each request which version of the protocol this program speaks, and whether the answer
-/// is to be about the asked node alone.
+/// Adds metadata to each request: the client's protocol version, and whether the call is for the
+/// connected node only.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Say {
     local: bool,
@@ -45,39 +46,40 @@ impl Interceptor for Say {
     }
 }
 
-/// Metadata key of the protocol's version.
+/// Metadata key for the protocol version.
 const API_KEY: &str = "convoy-api";
-/// Metadata key of a call about one node.
+/// Metadata key that restricts a call to the connected node.
 const LOCAL_KEY: &str = "convoy-local";
 
-/// A node that is silent for this long is taken for dead.
+/// Keep-alive timeout: a node that is silent for this long is considered dead.
 const SILENCE: Duration = Duration::from_secs(20);
-/// Bytes of one reply: the limits of many queues are more than the library takes unasked.
+/// Maximum size of a reply. Listing the limits of many queues exceeds tonic's default.
 const REPLY_BYTES: usize = 64 << 20;
-/// A connection that takes longer to make has failed.
+/// Timeout for the TCP connection and the TLS handshake together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bytes of what a node says first.
+/// Buffer size for the first bytes that the node sends.
 const FIRST_WORDS: usize = 1024;
 
-/// What a node does with credentials that were revoked, and when it stops.
-const CLOSED: &str = "it closed the connection at once. Either it stops, or these credentials were \
-                      revoked: its log says which, and `mtactl cluster operator list` on a node";
+/// Explains a connection closed right after the handshake, which happens when the credentials were
+/// revoked or the node is shutting down.
+const CLOSED: &str = "it closed the connection at once: it is shutting down, or these credentials were revoked. \
+     Check its log, or run `mtactl cluster operator list` on a node";
 
-/// A name that is in the certificate of every node, and in no operator's.
+/// A DNS name that every node certificate contains and no operator certificate does.
 const ANY_NODE: &str = "node.convoy.internal";
 
-/// Where the node is.
+/// How to reach the node.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Target {
-    /// On this machine.
+    /// The node's Unix socket on this machine.
     Socket(PathBuf),
-    /// Its cluster listener, and the file of the operator's credentials.
+    /// The address of the node's cluster listener, and the operator's credentials file.
     Node { address: String, credentials: PathBuf },
 }
 
 impl Target {
-    /// As the command line and the environment say.
+    /// Chooses the target from the options on the command line and in the environment.
     pub(crate) fn of(
         socket: PathBuf,
         node: Option<String>,
@@ -86,22 +88,24 @@ impl Target {
         match (node, credentials) {
             (Some(address), Some(credentials)) => Ok(Self::Node { address, credentials }),
             (Some(_), None) => Err(Error::Local(
-                "--node needs --credentials FILE, or MTACTL_CREDENTIALS: a node takes commands \
-                 from operators that it knows; `mtactl cluster operator` makes such a file"
+                "--node needs --credentials FILE or MTACTL_CREDENTIALS: a node accepts commands \
+                 only from authenticated operators; `mtactl cluster operator` creates the file"
                     .to_owned(),
             )),
-            // Credentials in the environment do no harm to who works on the node itself.
+            // Without `--node`, credentials are ignored, so having them in the environment is
+            // harmless.
             (None, _) => Ok(Self::Socket(socket)),
         }
     }
 }
 
-/// Connects to the node; `local` to ask it about itself alone.
+/// Connects to the node's admin service. With `local`, calls apply to that node only.
 pub(crate) async fn connect(target: &Target, local: bool) -> Result<Client, Error> {
     Ok(AdminClient::new(open(target, local).await?).max_decoding_message_size(REPLY_BYTES))
 }
 
-/// The same, without choosing a service.
+/// Opens a connection to the node that any gRPC service can use. With `local`, calls apply to that
+/// node only.
 pub(crate) async fn open(target: &Target, local: bool) -> Result<Connection, Error> {
     match target {
         Target::Socket(path) => {
@@ -117,7 +121,7 @@ pub(crate) async fn open(target: &Target, local: bool) -> Result<Connection, Err
             let connecting = tokio::time::timeout(CONNECT_TIMEOUT, secured(address, config));
             let stream = connecting
                 .await
-                .map_err(|_| unreachable("it does not answer in time".to_owned()))?
+                .map_err(|_| unreachable("the connection timed out".to_owned()))?
                 .map_err(|error| {
                     let text = error.to_string();
                     refused(&text).map_or_else(|| unreachable(text), Error::Local)
@@ -127,9 +131,11 @@ pub(crate) async fn open(target: &Target, local: bool) -> Result<Connection, Err
     }
 }
 
-/// A connection whose other side has taken our certificate. In TLS 1.3 it judges it after this side
-/// has finished the handshake: what it says first is waited for, since a refusal would be lost once
-/// something was written. A node speaks first in HTTP/2.
+/// Opens a TLS connection and waits until the node has accepted the client certificate.
+///
+/// In TLS 1.3 the server verifies the certificate after the client has finished its handshake, and
+/// the alert would be lost if the client wrote first. So this waits for the node's first bytes,
+/// which an HTTP/2 server sends unprompted.
 async fn secured(
     address: &str,
     config: ClientConfig,
@@ -151,26 +157,27 @@ async fn secured(
     Ok(tokio::io::join(io::Cursor::new(first).chain(reader), writer))
 }
 
-/// What a refusal in the handshake means; none if the error is another one.
+/// Explains a certificate rejection in the TLS handshake. Returns `None` for any other error.
 fn refused(error: &str) -> Option<String> {
     if error.contains("invalid peer certificate") {
         return Some(
-            "the node is not of the cluster that made these credentials, or its authority was \
-             replaced since: `mtactl cluster operator` on a node makes new ones"
+            "the node does not belong to the cluster that issued these credentials, or the CA \
+             has been rotated since: run `mtactl cluster operator` on a node for new ones"
                 .to_owned(),
         );
     }
     let (_, alert) = error.split_once("alert: ")?;
     Some(match alert {
         "CertificateExpired" => {
-            let next = "`mtactl cluster operator` on a node makes new ones";
+            let next = "run `mtactl cluster operator` on a node for new ones";
             format!("the credentials have expired: {next}")
         }
-        _ => format!("the node does not take these credentials: {alert}"),
+        _ => format!("the node rejected these credentials: {alert}"),
     })
 }
 
-/// Certificate, key and authority from a file that `cluster operator` made.
+/// Builds the TLS configuration from a `cluster operator` file, which holds the certificate, key
+/// and CA certificate.
 fn tls(path: &Path) -> Result<ClientConfig, Error> {
     let wrong = |what: String| Error::Local(format!("{}: {what}", path.display()));
     let pem = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
@@ -182,7 +189,7 @@ fn config(pem: &[u8]) -> Result<ClientConfig, String> {
     let certificates = certificates.map_err(|error| error.to_string())?;
     let [own, authority] = certificates.as_slice() else {
         return Err(
-            "two certificates are expected in it, the operator's and the authority's".to_owned()
+            "two certificates are expected in the file, the operator's and the CA's".to_owned()
         );
     };
     let key = PrivateKeyDer::from_pem_slice(pem).map_err(|error| error.to_string())?;
@@ -199,12 +206,12 @@ fn config(pem: &[u8]) -> Result<ClientConfig, String> {
     Ok(config)
 }
 
-/// Speaks gRPC over a connection that is made.
+/// Starts gRPC on an established connection.
 async fn speak<S>(place: String, stream: S, local: bool) -> Result<Connection, Error>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    // The connector hands over the one connection. The address is never used.
+    // The connector yields the existing connection once. The endpoint's URL is never used.
     let mut stream = Some(TokioIo::new(stream));
     let connector = tower::service_fn(move |_| {
         let stream = stream.take().ok_or_else(|| io::Error::other("the connection broke"));
@@ -219,7 +226,7 @@ where
     Ok(InterceptedService::new(channel, Say { local }))
 }
 
-/// What to do about a socket that cannot be opened.
+/// Explains why the Unix socket cannot be opened, and what to do about it.
 fn hint(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => {
@@ -228,7 +235,7 @@ fn hint(error: &io::Error) -> String {
                 .to_owned()
         }
         io::ErrorKind::ConnectionRefused => {
-            "nobody listens. mtad has stopped: start it and look at its log".to_owned()
+            "connection refused. mtad has stopped: start it and check its log".to_owned()
         }
         io::ErrorKind::PermissionDenied => {
             "permission denied. Run mtactl as the user or in the group of mtad".to_owned()
@@ -242,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_elsewhere_needs_credentials() {
+    fn a_remote_node_needs_credentials() {
         let of = |node: Option<&str>, file: Option<&str>| {
             Target::of("s".into(), node.map(ToOwned::to_owned), file.map(PathBuf::from)).ok()
         };
@@ -254,16 +261,16 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_holds_no_credentials_is_refused() {
+    fn a_file_without_credentials_is_rejected() {
         assert!(config(b"").unwrap_err().starts_with("two certificates are expected"));
     }
 
     #[test]
-    fn a_refusal_says_what_to_do() {
+    fn a_certificate_rejection_is_explained() {
         assert_eq!(refused("connection reset"), None);
         let expired = refused("received fatal alert: CertificateExpired").unwrap();
         assert!(expired.contains("mtactl cluster operator"), "{expired}");
         let other = refused("received fatal alert: UnknownCA").unwrap();
-        assert_eq!(other, "the node does not take these credentials: UnknownCA");
+        assert_eq!(other, "the node rejected these credentials: UnknownCA");
     }
 }

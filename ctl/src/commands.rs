@@ -1,4 +1,5 @@
-//! One file per group of commands: ask the node, render the answer.
+//! Command implementations. Each module sends the requests for a group of commands and renders the
+//! replies.
 
 mod acct;
 pub(crate) mod backup;
@@ -24,7 +25,7 @@ use crate::output::Output;
 
 type Done = Result<(), Error>;
 
-/// Does what the command line says.
+/// Runs the command given on the command line.
 pub(crate) async fn run(cli: Cli, output: &mut Output) -> Done {
     let target = || Target::of(cli.socket.clone(), cli.node.clone(), cli.credentials.clone());
     let client = match &cli.command {
@@ -106,7 +107,7 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> Done {
         Command::Sts(what) => sts::run(client, output, what).await,
         Command::Dkim(what) => dkim::run(client, output, what).await,
         Command::Tlsrpt(what) => tlsrpt::run(client, output, what).await,
-        // Answered above.
+        // These commands have already returned above.
         Command::Backup(_)
         | Command::Restore(_)
         | Command::Completions { .. }
@@ -115,7 +116,7 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> Done {
     }
 }
 
-/// The order as the protocol names it.
+/// Converts the chosen sort order, or else the command's default, to its protobuf value.
 fn sort(chosen: Option<Sort>, otherwise: Option<Sort>) -> convoy_proto::admin::Sort {
     match chosen.or(otherwise) {
         None | Some(Sort::Name) => convoy_proto::admin::Sort::Name,
@@ -124,13 +125,13 @@ fn sort(chosen: Option<Sort>, otherwise: Option<Sort>) -> convoy_proto::admin::S
     }
 }
 
-/// `DOMAIN[/VMTA]` in two.
+/// Splits `DOMAIN[/VMTA]` into domain and virtual MTA. The latter is empty if omitted.
 fn split_queue(queue: &str) -> (String, String) {
     let (domain, vmta) = queue.split_once('/').unwrap_or((queue, ""));
     (domain.to_owned(), vmta.to_owned())
 }
 
-/// The list ended without its last item.
+/// The error for a streamed reply that ends before its final item.
 fn cut_short() -> Error {
-    Error::Local("the connection to mtad broke in the middle of the answer".to_owned())
+    Error::Local("the connection to mtad broke in the middle of the reply".to_owned())
 }

@@ -1,26 +1,26 @@
-//! What can go wrong, and the exit code that says so to scripts.
+//! The error type of `mtactl`, and its mapping to exit codes.
 
 use std::io;
 use std::process::ExitCode;
 
 use tonic::{Code, Status};
 
-/// Why a command did not do what was asked.
+/// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// Nobody answers on the socket or the cluster listener.
+    /// The socket or the cluster listener cannot be reached.
     #[error("cannot reach mtad at {place}: {reason}")]
     Unreachable { place: String, reason: String },
-    /// The node answered with an error.
+    /// The node replied with a gRPC error.
     #[error("{}", explain(.0))]
     Refused(Box<Status>),
-    /// The node did its part and found something wrong; the findings are printed already.
+    /// The command ran and found a problem. Its findings have already been printed.
     #[error("{0}")]
     Found(String),
-    /// Something on this side.
+    /// An error in `mtactl` itself, such as a bad argument or an unreadable file.
     #[error("{0}")]
     Local(String),
-    /// Standard output was closed: whoever reads has enough.
+    /// Writing to standard output failed, usually because the reader has closed the pipe.
     #[error("standard output: {0}")]
     Output(#[from] io::Error),
 }
@@ -32,7 +32,7 @@ impl From<Status> for Error {
 }
 
 impl Error {
-    /// The exit code that `mtactl --help` promises.
+    /// The exit code, as documented in `mtactl --help`.
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self {
             Self::Unreachable { .. } => ExitCode::from(3),
@@ -43,20 +43,21 @@ impl Error {
     }
 }
 
-/// Did the connection end before the node had answered? The library's words for it say nothing.
+/// Whether the connection ended before the node replied. tonic's own messages for this are
+/// uninformative.
 fn broke(status: &Status) -> bool {
     let silent = status.code() == Code::Unavailable && status.message().is_empty();
     silent || matches!(status.message(), "transport error" | "the connection broke")
 }
 
-/// What a status means to an operator.
+/// Turns a gRPC status into a message for the operator.
 fn explain(status: &Status) -> String {
     match status.code() {
         Code::Unimplemented => "this mtad does not know the command: it is older than mtactl; \
                                 compare `mtactl show version` and `mtactl --version`"
             .to_owned(),
         _ if broke(status) => {
-            "the connection to mtad broke: look at its log and try again".to_owned()
+            "the connection to mtad broke: check its log and try again".to_owned()
         }
         _ => status.message().to_owned(),
     }

@@ -1,17 +1,18 @@
-//! Times, sizes and texts as people and scripts read them.
+//! Parsing and formatting of times, sizes and text for output.
 
 use std::time::Duration;
 
 pub(crate) use convoy_proto::format::{age, kbytes, time, time_zoned, uptime};
 
-/// Text without control characters: a remote host may have sent it, and it goes to a terminal.
+/// Replaces control characters with `?`, because text from a remote host must not control the
+/// terminal.
 pub(crate) fn plain(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '?' } else { c }).collect()
 }
 
-/// `4d12h`, `90m`, `300s`; a bare number is seconds.
+/// Parses a duration such as `4d12h`, `90m` or `300s`. A bare number means seconds.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("`{text}` is no time: write for instance 30s, 15m, 12h or 4d12h");
+    let wrong = || format!("`{text}` is not a duration: write, for example, 30s, 15m, 12h or 4d12h");
     let mut total: u64 = 0;
     let mut number: Option<u64> = None;
     for c in text.chars() {
@@ -39,7 +40,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A time as [`parse_duration`] reads it, in the largest unit that says it in one number.
+/// Formats a duration for [`parse_duration`], in the largest unit that divides it exactly.
 pub(crate) fn duration(time: Duration) -> String {
     let seconds = time.as_secs();
     let units = [(604_800, 'w'), (86_400, 'd'), (3600, 'h'), (60, 'm')];
@@ -53,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_read_as_in_the_configuration() {
+    fn durations_parse_as_in_the_configuration() {
         for (text, expected) in [
             ("300", Some(300)),
             ("30s", Some(30)),
@@ -71,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_written_as_they_are_read() {
+    fn formatted_durations_parse_back() {
         for (seconds, text) in [
             (0, "0s"),
             (61, "61s"),
@@ -87,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn remote_text_cannot_steer_the_terminal() {
+    fn control_characters_in_remote_text_are_replaced() {
         assert_eq!(plain("a\u{1b}[2Jb\r\n"), "a?[2Jb??");
     }
 }

@@ -1,7 +1,7 @@
-//! `mtactl` administers a node over its Unix socket. It knows the protocol and nothing else of the
-//! node.
+//! `mtactl`, the command-line client that administers a Convoy node over gRPC. It depends only on
+//! the protocol, not on the node's code.
 //!
-//! Exit codes: 0 done; 1 refused or failed; 2 wrong usage; 3 the node cannot be reached.
+//! Exit codes: 0 success; 1 rejected or failed; 2 usage error; 3 the node cannot be reached.
 
 mod cli;
 mod client;
@@ -23,7 +23,7 @@ fn main() -> ExitCode {
     let cli = match Cli::read(std::env::args_os()) {
         Ok(cli) => cli,
         Err(message) => {
-            // Help and version go to standard output and are no failure.
+            // Help and version output goes to standard output and is not a failure.
             let _closed = message.print();
             return if message.use_stderr() { ExitCode::from(2) } else { ExitCode::SUCCESS };
         }

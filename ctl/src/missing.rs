@@ -1,4 +1,5 @@
-//! Nodes that did not answer: named below every answer, so that none is partial in silence.
+//! Reporting of nodes that did not respond. They are listed below every result, so that a partial
+//! result is always recognisable.
 
 use convoy_proto::admin::Missing;
 use convoy_proto::tree;
@@ -8,18 +9,18 @@ use crate::error::Error;
 use crate::format::plain;
 use crate::output::{Answer, Output};
 
-/// A line for each.
+/// Renders one line for each missing node.
 pub(crate) fn text(missing: &[Missing]) -> String {
     let line = |gone: &Missing| format!("missing: n{}: {}\n", gone.node, plain(&gone.reason));
     missing.iter().map(line).collect()
 }
 
-/// The same for scripts.
+/// Renders the missing nodes for machine-readable output.
 pub(crate) fn data(missing: &[Missing]) -> Value {
     tree::missing(missing)
 }
 
-/// Prints what was done; where a node did not do its part, the command has failed.
+/// Prints the result of a change. The command fails if any node did not respond.
 pub(crate) fn told(output: &Output, mut answer: Answer, missing: &[Missing]) -> Result<(), Error> {
     if missing.is_empty() {
         return Ok(output.answer(&answer)?);
@@ -39,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_are_named_with_the_reason() {
+    fn missing_nodes_are_listed_with_the_reason() {
         let missing = [Missing { node: 3, reason: "connection refused\u{7}".into() }];
         assert_eq!(text(&missing), "missing: n3: connection refused?\n");
         assert_eq!(data(&missing)[0]["node"], 3);

@@ -1,4 +1,4 @@
-//! Points in time as operators name them: how long ago, or as a date.
+//! Parsing of points in time given on the command line, as an age or as a date.
 
 use std::time::Duration;
 
@@ -13,13 +13,14 @@ const WRONG: &str = "write 1h for an hour ago, or a date: 2026-01-31, '2026-01-3
 /// A point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Moment {
-    /// A second, counted from 1970.
+    /// A Unix timestamp in seconds.
     Second(i64),
-    /// The beginning of a date as accounting files write it; it means all that begins so.
+    /// A prefix of a date in the format of accounting files. It covers all times that start with
+    /// it.
     Date(String),
 }
 
-/// Reads `1h`, which is an hour ago, the beginning of a date, or seconds since 1970.
+/// Parses an age (`1h` is an hour ago), a date prefix or a Unix timestamp.
 pub(crate) fn moment(text: &str) -> Result<Moment, String> {
     let wrong = || WRONG.to_owned();
     if text.ends_with(|c: char| c.is_ascii_alphabetic()) {
@@ -33,12 +34,13 @@ pub(crate) fn moment(text: &str) -> Result<Moment, String> {
     if !begins || !text.chars().all(known) {
         return Err(wrong());
     }
-    // A year alone is a date.
+    // A short number, such as a bare year, is a date and not a timestamp.
     let second = text.parse::<i64>().ok().filter(|_| text.len() > "20260131".len());
     Ok(second.map_or(Moment::Date(text), Moment::Second))
 }
 
-/// How long ago a point in time was. A number alone is seconds, as in other durations.
+/// Parses a duration or a point in time into an age. A bare number means seconds, as in other
+/// durations.
 pub(crate) fn age(text: &str) -> Result<Duration, String> {
     if let Ok(age) = parse_duration(text) {
         return Ok(age);
@@ -48,10 +50,10 @@ pub(crate) fn age(text: &str) -> Result<Duration, String> {
         Moment::Date(date) => first_second(&date),
     };
     let ago = Timestamp::now().as_second().saturating_sub(first.ok_or(WRONG)?);
-    u64::try_from(ago).map(Duration::from_secs).map_err(|_| "it lies in the future".to_owned())
+    u64::try_from(ago).map(Duration::from_secs).map_err(|_| "this time is in the future".to_owned())
 }
 
-/// The UTC day of a point in time.
+/// Parses a point in time and returns its UTC day.
 pub(crate) fn day(text: &str) -> Result<Date, String> {
     let day = match moment(text)? {
         Moment::Second(second) => {
@@ -62,8 +64,8 @@ pub(crate) fn day(text: &str) -> Result<Date, String> {
     day.map_err(|_| WRONG.to_owned())
 }
 
-/// The second that an accounting file names: by a date with its zone, or with `iso-times no` by its
-/// number since 1970.
+/// Parses a time from an accounting file into a Unix timestamp. It is a date with a zone, or
+/// already a timestamp with `iso-times no`.
 pub(crate) fn second(text: &str) -> Option<i64> {
     if let Ok(second) = text.parse() {
         return Some(second);
@@ -71,14 +73,15 @@ pub(crate) fn second(text: &str) -> Option<i64> {
     Timestamp::strptime("%Y-%m-%d %H:%M:%S%z", text).ok().map(Timestamp::as_second)
 }
 
-/// The first second of all that begin so, in the local zone unless the text names another.
+/// The first second covered by a date prefix, in the local time zone unless the text has one.
 fn first_second(date: &str) -> Option<i64> {
     const FIRST: &str = "0000-01-01 00:00:00";
     let rest = match date.len() {
         7 | 10 | 13 | 16 | 19 => &FIRST[date.len()..],
-        // It has a zone.
+        // A complete date with a time zone.
         20.. => return second(date),
-        // Only whole numbers can be gone on with: 2026-1 may be January, or the beginning of October.
+        // A prefix must end after a complete field: `2026-1` could be January or the start of
+        // October.
         _ => return None,
     };
     let civil = DateTime::strptime("%Y-%m-%d %H:%M:%S", format!("{date}{rest}")).ok()?;
@@ -91,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_is_an_age_a_date_or_a_number() {
+    fn a_moment_is_an_age_a_date_or_a_timestamp() {
         let date = |text: &str| Some(Moment::Date(text.to_owned()));
         for (text, expected) in [
             ("2026-01-31", date("2026-01-31")),
@@ -107,12 +110,12 @@ mod tests {
             assert_eq!(moment(text).ok(), expected, "{text}");
         }
         let now = Timestamp::now().as_second();
-        let Ok(Moment::Second(then)) = moment("1h30m") else { panic!("it is an age") };
+        let Ok(Moment::Second(then)) = moment("1h30m") else { panic!("an age should parse to a timestamp") };
         assert!((0..60).contains(&(then + 5400 - now)), "{then}");
     }
 
     #[test]
-    fn an_age_may_be_named_by_a_date() {
+    fn an_age_can_be_given_as_a_date() {
         for (text, expected) in [("300", Some(300)), ("4d12h", Some(388_800)), ("soon", None)] {
             assert_eq!(age(text).ok().map(|age| age.as_secs()), expected, "{text}");
         }
@@ -125,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_day_is_that_of_utc() {
+    fn days_are_in_utc() {
         assert_eq!(day("2026-11-24"), Ok(Date::constant(2026, 11, 24)));
         assert_eq!(day("1768046400"), Ok(Date::constant(2026, 1, 10)));
         assert!(day("1d").is_ok() && day("2026-11").is_err());

@@ -1,5 +1,5 @@
-//! What goes to standard output: text for people, and for programs JSON,
-//! `{"status":"success","data":…}`, or PowerMTA's XML and lines of `path.key="value"`.
+//! Output formats: text for people, and for scripts JSON (`{"status":"success","data":…}`),
+//! PowerMTA's XML or its `path.key="value"` lines.
 
 use std::io::{self, Write};
 
@@ -9,43 +9,43 @@ use serde_json::{Value, json};
 use crate::error::Error;
 use crate::format::plain;
 
-/// The answer of a command in both forms.
+/// The result of a command, both as text and as structured data.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Answer {
-    /// Lines for people; may be empty.
+    /// Human-readable lines. May be empty.
     pub(crate) text: String,
-    /// The same for scripts; null when there is nothing but the message.
+    /// The machine-readable data. Null if the result consists only of the message.
     pub(crate) data: Value,
-    /// One sentence on what was done; may be empty.
+    /// One sentence that says what was done. May be empty.
     pub(crate) message: String,
 }
 
 impl Answer {
-    /// An answer that only says what was done.
+    /// A result that consists only of a message.
     pub(crate) fn message(message: impl Into<String>) -> Self {
         Self { text: String::new(), data: Value::Null, message: message.into() }
     }
 
-    /// Figures.
+    /// A result with text and data but no message.
     pub(crate) const fn data(text: String, data: Value) -> Self {
         Self { text, data, message: String::new() }
     }
 }
 
-/// How answers are written.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// For people.
+    /// Human-readable text.
     Text,
     /// One JSON object.
     Json,
     /// One XML element, `rsp`.
     Xml,
-    /// A line for each value.
+    /// One `path.key="value"` line for each value.
     Dom,
 }
 
-/// Standard output in the form that was asked for.
+/// Writes to standard output in the selected format.
 pub(crate) struct Output {
     form: Form,
 }
@@ -55,52 +55,53 @@ impl Output {
         Self { form }
     }
 
-    /// Does a program read it?
+    /// Whether the format is machine-readable.
     pub(crate) fn is_for_programs(&self) -> bool {
         self.form != Form::Text
     }
 
-    /// Begins a list for a program, whose items are printed as they come.
+    /// Starts a machine-readable list whose items are printed as they arrive.
     pub(crate) const fn items(&self, name: &'static str) -> Items {
         Items { form: self.form, name, count: 0 }
     }
 
-    /// Prints an answer.
+    /// Prints the result of a command.
     pub(crate) fn answer(&self, answer: &Answer) -> io::Result<()> {
         self.raw(&written(self.form, answer, None))
     }
 
-    /// Prints a text of which other programs make a file.
+    /// Prints a document that is meant to be saved to a file, such as the man page.
     pub(crate) fn document(&self, text: &str) -> io::Result<()> {
         self.answer(&Answer::data(text.to_owned(), json!({"text": text})))
     }
 
-    /// Prints what was found, and gives the error that fails the command with `message`.
+    /// Prints the findings, and returns the error that fails the command with `message`.
     pub(crate) fn found(&self, answer: &Answer, message: &str) -> Error {
         let printed = self.raw(&written(self.form, answer, Some(message)));
         printed.map_or_else(Error::from, |()| Error::Found(message.to_owned()))
     }
 
-    /// Prints text as it is.
+    /// Prints text verbatim.
     pub(crate) fn raw(&self, text: &str) -> io::Result<()> {
         let mut out = io::stdout().lock();
         out.write_all(text.as_bytes())?;
         out.flush()
     }
 
-    /// Prints an error: to standard error, and for programs in their form to standard output.
+    /// Prints an error: to standard error in text mode, otherwise to standard output in the
+    /// selected format.
     pub(crate) fn failure(&self, error: &Error) {
         let text = plain(&error.to_string());
         let silent = match error {
             Error::Output(closed) => closed.kind() == io::ErrorKind::BrokenPipe,
-            // For programs, the findings and their verdict are one answer that is printed already.
+            // Machine-readable output has already included the error with the findings.
             Error::Found(_) => self.is_for_programs(),
             Error::Unreachable { .. } | Error::Refused(_) | Error::Local(_) => false,
         };
         if silent {
             return;
         }
-        // Nothing is left to say it to when these are closed.
+        // If the stream is closed, there is nowhere left to report the error.
         let _closed = match self.form {
             Form::Text => writeln!(io::stderr(), "mtactl: {text}"),
             Form::Json => self.raw(&format!("{}\n", json!({"status": "error", "message": text}))),
@@ -110,7 +111,7 @@ impl Output {
     }
 }
 
-/// An answer in a form. A `fault` fails the command: then it is said, and not what was done.
+/// Formats a result. With a `fault`, the output reports that error instead of the success message.
 fn written(form: Form, answer: &Answer, fault: Option<&str>) -> String {
     match (form, fault) {
         (Form::Text, None) => human(answer),
@@ -130,8 +131,8 @@ fn written(form: Form, answer: &Answer, fault: Option<&str>) -> String {
     }
 }
 
-/// The fields of an answer. What was done is one of them, since it has no place of its own in
-/// PowerMTA's forms.
+/// The data of a result, with the success message added as a field because PowerMTA's formats have
+/// no other place for it.
 fn told(answer: &Answer, fault: Option<&str>) -> Value {
     let mut data = if answer.data.is_null() { json!({}) } else { answer.data.clone() };
     if fault.is_none()
@@ -143,7 +144,7 @@ fn told(answer: &Answer, fault: Option<&str>) -> Value {
     data
 }
 
-/// The JSON form.
+/// Formats a successful result as JSON.
 pub(crate) fn machine(answer: &Answer) -> String {
     let mut object = json!({"status": "success"});
     if !answer.data.is_null() {
@@ -155,7 +156,7 @@ pub(crate) fn machine(answer: &Answer) -> String {
     object.to_string()
 }
 
-/// The text form.
+/// Formats a successful result as text.
 pub(crate) fn human(answer: &Answer) -> String {
     let mut text = answer.text.clone();
     if !answer.message.is_empty() {
@@ -165,7 +166,8 @@ pub(crate) fn human(answer: &Answer) -> String {
     text
 }
 
-/// A list on its way to a program. Its items are not kept, however many there are.
+/// A streaming writer for a machine-readable list. Items are not retained, so the list can be of
+/// any length.
 pub(crate) struct Items {
     form: Form,
     name: &'static str,
@@ -173,7 +175,7 @@ pub(crate) struct Items {
 }
 
 impl Items {
-    /// The next item, with what has to stand before it.
+    /// Formats the next item, preceded by the list's opening or a separator.
     pub(crate) fn next(&mut self, item: &Value) -> String {
         let Self { form, name, count } = *self;
         self.count += 1;
@@ -188,7 +190,8 @@ impl Items {
         }
     }
 
-    /// The end of the answer, with what else is said in it. A `fault` fails the command.
+    /// Formats the end of the list and the remaining fields `rest`. With a `fault`, the output
+    /// reports a failure.
     pub(crate) fn end(self, rest: &Value, fault: Option<&str>) -> String {
         let opening = if self.count == 0 { opening(self.form, self.name) } else { String::new() };
         match self.form {
@@ -211,7 +214,7 @@ impl Items {
     }
 }
 
-/// What stands before the first item of a list.
+/// The text that precedes the first item of a list.
 fn opening(form: Form, name: &str) -> String {
     match form {
         Form::Json | Form::Text => format!(r#"{{"data":{{{}:["#, json!(name)),
@@ -230,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn each_form_says_the_same() {
+    fn all_output_formats_carry_the_same_result() {
         for (form, good, bad) in [
             (Form::Text, "a<b\nDone.\n", "a<b\n"),
             (
@@ -256,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_in_pieces_is_one_answer_however_it_ends() {
+    fn a_streamed_list_is_one_valid_document_on_success_and_failure() {
         let item = json!({"text": "\"x\" <y>"});
         let list = |form, count: usize, fault| {
             let mut items = Output::new(form).items("line");

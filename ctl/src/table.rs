@@ -1,25 +1,25 @@
-//! Tables without lines: columns two blanks apart, numbers to the right.
+//! Plain-text tables without borders: columns are two spaces apart, and numbers are right-aligned.
 
 use comfy_table::presets::NOTHING;
 use comfy_table::{Cell, CellAlignment, Table as Grid};
 
 use crate::format::plain;
 
-/// How a column stands.
+/// The alignment of a column.
 #[derive(Clone, Copy)]
 pub(crate) enum Align {
     Left,
     Right,
 }
 
-/// Headings and rows on their way to text.
+/// A builder for a text table.
 pub(crate) struct Table {
     grid: Grid,
     align: Vec<Align>,
 }
 
 impl Table {
-    /// A table with these columns.
+    /// Creates a table with these headings and alignments.
     pub(crate) fn new(columns: &[(&str, Align)]) -> Self {
         let mut grid = Grid::new();
         let align: Vec<Align> = columns.iter().map(|(_, align)| *align).collect();
@@ -36,18 +36,18 @@ impl Table {
         self.cells(&cells);
     }
 
-    /// The same where the number of columns depends on what was asked.
+    /// Adds a row to a table whose number of columns is known only at run time.
     pub(crate) fn cells(&mut self, cells: &[String]) {
         let cells = cells.iter().zip(&self.align).map(|(text, align)| cell(plain(text), *align));
         self.grid.add_row(cells.collect::<Vec<_>>());
     }
 
-    /// The headings, then one line per row.
+    /// Renders the heading line, then one line per row.
     pub(crate) fn lines(&self) -> Vec<String> {
         self.grid.lines().map(|line| line.trim_end().to_owned()).collect()
     }
 
-    /// All lines.
+    /// Renders the whole table as one string.
     pub(crate) fn text(&self) -> String {
         let mut text = self.lines().join("\n");
         text.push('\n');

@@ -13,9 +13,9 @@ const FIND_EXAMPLES: &str = "Examples:
   mtactl acct find --vmta customer1 --csv acct-*.csv > customer1.csv
   zcat old/*.csv.gz | mtactl acct find --jobid spring -
 
-All conditions that are given must fit; * stands for any run of characters. The files are read here,
-and no node is asked. `mtactl acct status` says where they are. Damaged rows and files that cannot
-be read are left out and counted at the end; the exit code is 1 then.";
+A row must match all the given conditions; * matches any sequence of characters. The files are read
+locally, without contacting a node. `mtactl acct status` shows where they are. Damaged rows and
+unreadable files are skipped and counted at the end; the exit code is then 1.";
 
 const STATS_EXAMPLES: &str = "Examples:
   mtactl acct stats /var/log/convoy/acct-*.csv
@@ -24,23 +24,28 @@ const STATS_EXAMPLES: &str = "Examples:
   mtactl acct stats --by answer --type b,t acct-*.csv
   mtactl acct stats --by domain,source --since 12h acct-*.csv
 
-Column bounced %: bounces of all that was delivered or bounced; later: bounces that came back by
-mail; complaints %: complaints of all that was delivered; secs: seconds from reception to delivery,
-on average. A column counts only what the files have: name t, rb and f in `records` for attempts
-that failed, later bounces and complaints. Of files that hold the same records, give one.
+Columns:
+  bounced %     bounces as a share of deliveries plus bounces
+  later         asynchronous bounces, which came back by mail
+  complaints %  complaints as a share of deliveries
+  secs          average seconds from receipt to delivery
 
-Answers that differ in addresses and ids alone are counted as one, with * in their places.";
+Only records that the files contain are counted: add t, rb and f to `records` to get failed
+attempts, asynchronous bounces and complaints. If several files hold the same records, pass only
+one of them.
 
-/// What to look at.
+SMTP replies that differ only in addresses and ids are counted together, with * for those parts.";
+
+/// Subcommands of `acct`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Acct {
-    /// Files being written, and rows that wait for the collector
+    /// Show the files being written and the rows waiting for the collector
     #[command(after_help = "Examples:\n  mtactl acct status")]
     Status,
     /// Find rows in accounting files
     #[command(after_help = FIND_EXAMPLES)]
     Find(Find),
-    /// Count what accounting files hold: delivered, bounced, complaints, by domain or other columns
+    /// Count deliveries, bounces and complaints in accounting files, by domain or another column
     #[command(after_help = STATS_EXAMPLES)]
     Stats(Stats),
 }
@@ -50,7 +55,7 @@ pub(crate) enum Acct {
 pub(crate) struct Find {
     #[command(flatten)]
     pub(crate) which: Which,
-    /// Rows shown; 0 shows all. 100, unless it is said or with --csv
+    /// Maximum number of rows to show; 0 shows all. The default is 100, or all with --csv
     #[arg(long, value_name = "N")]
     pub(crate) maxitems: Option<u64>,
     /// Print whole rows as they are in the files, with their header line
@@ -63,50 +68,50 @@ pub(crate) struct Find {
 pub(crate) struct Stats {
     #[command(flatten)]
     pub(crate) which: Which,
-    /// What each line counts; several, separated by commas, count together
+    /// Column to group by; separate several with commas to group by their combination
     #[arg(long, value_name = "WHAT", value_delimiter = ',', default_value = "domain")]
     pub(crate) by: Vec<By>,
-    /// Lines shown, those with most rows first, or the newest; 0 shows all
+    /// Maximum number of lines to show, those with the most rows or the newest; 0 shows all
     #[arg(long, value_name = "N", default_value_t = 20)]
     pub(crate) maxitems: usize,
 }
 
-/// Which rows of which accounting files.
+/// Selects accounting files and filters their rows.
 #[derive(Args, Debug, Default)]
 pub(crate) struct Which {
     /// Accounting files; - for standard input
     #[arg(value_name = "FILE", required = true)]
     pub(crate) files: Vec<PathBuf>,
-    /// Kinds of records, separated by commas
+    /// Only these record types, separated by commas
     #[arg(long = "type", value_name = "TYPE", value_delimiter = ',')]
     pub(crate) kinds: Vec<Kind>,
-    /// Recipient, or a part of it without @: yahoo
+    /// Only this recipient; a value without @ matches any part of the address: yahoo
     #[arg(long, alias = "to", value_name = "ADDRESS", value_parser = address)]
     pub(crate) rcpt: Option<String>,
-    /// Sender, or a part of it without @
+    /// Only this sender; a value without @ matches any part of the address
     #[arg(long, alias = "from", value_name = "ADDRESS", value_parser = address)]
     pub(crate) orig: Option<String>,
-    /// Job
+    /// Only this job
     #[arg(long, alias = "jobId", value_name = "ID")]
     pub(crate) jobid: Option<String>,
-    /// Virtual MTA
+    /// Only this virtual MTA
     #[arg(long, value_name = "NAME")]
     pub(crate) vmta: Option<String>,
-    /// Bounce category
+    /// Only this bounce category
     #[arg(long, value_name = "NAME")]
     pub(crate) category: Option<String>,
-    /// A part of the server's answer: spam
+    /// Only rows whose SMTP reply contains this text: spam
     #[arg(long = "match", value_name = "TEXT", value_parser = part)]
     pub(crate) answer: Option<String>,
-    /// Logged at this time or later: 1h for an hour ago, 2026-01-31, '2026-01-31 14:30'
+    /// Only rows logged at or after this time: 1h (an hour ago), 2026-01-31, '2026-01-31 14:30'
     #[arg(long, value_name = "TIME", value_parser = moment)]
     pub(crate) since: Option<Moment>,
-    /// Logged at this time or before: of a date, a day or an hour means all of it
+    /// Only rows logged at or before this time; a date or an hour includes that whole day or hour
     #[arg(long, value_name = "TIME", value_parser = moment)]
     pub(crate) until: Option<Moment>,
 }
 
-/// Kinds of accounting records, as files name them.
+/// Accounting record types, named as in the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
     /// Delivered
@@ -115,28 +120,28 @@ pub(crate) enum Kind {
     /// Bounced
     #[value(name = "b", alias = "bounce")]
     Bounce,
-    /// An attempt that failed for now
+    /// Attempt that failed temporarily
     #[value(name = "t", alias = "transient")]
     Transient,
-    /// A queue that could not be sent
+    /// Temporary failure of a whole queue
     #[value(name = "tq", alias = "transient-queue")]
     TransientQueue,
     /// Received
     #[value(name = "r", alias = "receipt")]
     Receipt,
-    /// Bounces that came back by mail
+    /// Asynchronous bounce, which came back by mail
     #[value(name = "rb", alias = "remote-bounce")]
     RemoteBounce,
-    /// Other notices that came back by mail
+    /// Other DSN that came back by mail
     #[value(name = "rs", alias = "remote-status")]
     RemoteStatus,
-    /// Complaints
+    /// FBL complaint
     #[value(name = "f", alias = "feedback-loop")]
     FeedbackLoop,
 }
 
 impl Kind {
-    /// As in the column `type`.
+    /// The value of the `type` column for this record type.
     pub(crate) const fn short(self) -> &'static str {
         match self {
             Self::Delivery => "d",
@@ -151,7 +156,7 @@ impl Kind {
     }
 }
 
-/// What rows are counted by.
+/// A column by which `acct stats` groups rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum By {
     /// Domain of the recipient
@@ -166,11 +171,11 @@ pub(crate) enum By {
     Category,
     /// Status code
     Status,
-    /// What servers answered
+    /// SMTP reply
     Answer,
     /// Source address
     Source,
-    /// Version of TLS
+    /// TLS version
     Tls,
     /// Day
     Day,
@@ -178,12 +183,13 @@ pub(crate) enum By {
     Hour,
 }
 
-/// Whoever leaves out the `@` means a part of the address.
+/// Turns an address option into a pattern. A value without `@` or `*` matches any part of the
+/// address.
 fn address(text: &str) -> Result<String, String> {
     if text.contains(['@', '*']) { Ok(text.to_owned()) } else { part(text) }
 }
 
-/// A pattern for all that contains the text.
+/// Returns a pattern that matches any value containing `text`.
 fn part(text: &str) -> Result<String, String> {
     Ok(format!("*{text}*"))
 }
@@ -193,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_of_an_address_is_enough() {
+    fn a_value_without_at_sign_matches_part_of_the_address() {
         for (text, expected) in [
             ("yahoo", "*yahoo*"),
             ("ann@yahoo.com", "ann@yahoo.com"),
@@ -204,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn kinds_are_called_as_in_files() {
+    fn record_type_options_match_the_names_in_files() {
         for kind in Kind::value_variants() {
             let name = kind.to_possible_value().unwrap().get_name().to_owned();
             assert_eq!(name, kind.short());

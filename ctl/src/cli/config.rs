@@ -1,4 +1,4 @@
-//! `config`: checking configurations, and the one that all nodes share.
+//! Options of `config`, which checks configurations and manages the shared cluster configuration.
 
 use std::path::PathBuf;
 
@@ -8,10 +8,10 @@ const PUSH_EXAMPLES: &str = "Examples:
   mtactl config push cluster.conf --dry-run
   mtactl config push cluster.conf --comment 'two more virtual MTAs'
 
-Every node checks the file together with its own one, which keeps what is about the machine
-(listeners, spool, log). An error on any node changes nothing. Files that it includes are read here
-and sent with it; certificates and other files that it names must be on every node.
-`mtad --split-config FILE --out DIR` makes such a file out of one with everything.";
+Every node checks the file together with its local file, which holds the machine-specific settings
+(listeners, spool, log). If any node finds an error, nothing is changed. Included files are read by
+mtactl and sent along; certificates and other referenced files must exist on every node.
+`mtad --split-config FILE --out DIR` extracts such a file from a complete configuration.";
 
 const DIFF_EXAMPLES: &str = "Examples:
   mtactl config diff
@@ -19,72 +19,73 @@ const DIFF_EXAMPLES: &str = "Examples:
   mtactl config diff 6 7
   mtactl config diff cluster.conf
 
-A file whose name is a number is given as ./NAME. A changed password is seen as a changed line and
-not shown without --secrets.";
+Write ./NAME for a file whose name is a number. A changed password appears as a changed line, but
+its value is hidden unless you add --secrets.";
 
-/// What to do with a configuration.
+/// Subcommands of `config`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
-    /// Check a configuration without putting it to use
+    /// Check a configuration without applying it
     #[command(after_help = "Examples:\n  mtactl config check\n  mtactl config check \
                             /etc/convoy/config.new\n  generate-config | mtactl config check -")]
     Check {
-        /// A file on the node, - for standard input; without it, the one that the node runs with
+        /// File on the node, or - for standard input; the default is the file that the node runs
+        /// with
         file: Option<PathBuf>,
     },
-    /// Give all nodes one configuration, if every one of them accepts it
+    /// Apply a configuration to all nodes, provided that every node accepts it
     #[command(after_help = PUSH_EXAMPLES)]
     Push {
-        /// The file, read here with all that it includes; - for standard input
+        /// File to push, read locally with all its includes; - for standard input
         file: PathBuf,
         #[command(flatten)]
         options: PushOptions,
     },
-    /// Make an old version active again, as a new one
+    /// Reactivate an earlier version by pushing it as a new version
     #[command(after_help = "Examples:\n  mtactl config rollback 6\n  mtactl config rollback 6 \
                             --comment 'the limits were too low'")]
     Rollback {
-        /// Which version
+        /// Version to roll back to
         version: u64,
         #[command(flatten)]
         options: PushOptions,
     },
-    /// List the versions that were pushed: when, by whom, why
+    /// List the pushed versions with their time, author and comment
     #[command(after_help = "Examples:\n  mtactl config history")]
     History,
-    /// Print a version that was pushed
+    /// Print a pushed version
     #[command(after_help = "Examples:\n  mtactl config show\n  mtactl config show 6\n  mtactl \
                             config show --secrets > cluster.conf")]
     Show {
-        /// Which version; without it, the active one
+        /// Version to print; the default is the active one
         version: Option<u64>,
-        /// Show passwords, too
+        /// Show passwords instead of hiding them
         #[arg(long)]
         secrets: bool,
     },
-    /// Show what differs between versions, or between a version and a file
+    /// Show the differences between two versions, or between a version and a file
     #[command(after_help = DIFF_EXAMPLES)]
     Diff {
-        /// A version or a file each; one version is compared with the active one, the active one
-        /// with a file, and without any the active one with the version before it
+        /// Up to two versions or files. A single version or file is compared with the active
+        /// version; with no argument, the active version is compared with the previous one
         #[arg(value_name = "VERSION|FILE", num_args = 0..=2)]
         sides: Vec<String>,
-        /// Show passwords, too
+        /// Show passwords instead of hiding them
         #[arg(long)]
         secrets: bool,
     },
 }
 
-/// How to push.
+/// Options shared by `config push` and `config rollback`.
 #[derive(Args, Debug)]
 pub(crate) struct PushOptions {
-    /// Why, for `config history`
+    /// Reason for the change, shown by `config history`
     #[arg(long, value_name = "TEXT")]
     pub(crate) comment: Option<String>,
-    /// Check on every node and change nothing
+    /// Check the configuration on every node without applying it
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Push although some nodes do not answer; they follow when they are back
+    /// Push even if some nodes are unreachable; they apply the version when they return
     #[arg(long)]
     pub(crate) skip_unreachable: bool,
 }

@@ -1,4 +1,4 @@
-//! Options of `list` and `delete`.
+//! Options of `list`, `delete` and `reroute`.
 
 use std::time::Duration;
 
@@ -13,43 +13,43 @@ pub(super) const LIST_EXAMPLES: &str = "Examples:
   mtactl list --orig '<>' --hold
   mtactl list --unknown
 
-With --hold, --release or --retry-now, recipients are changed instead of shown, and no more than
---maxitems of them.";
+With --hold, --release or --retry-now, the matching recipients are changed instead of listed.
+--maxitems also limits how many are changed.";
 
 pub(super) const DELETE_EXAMPLES: &str = "Examples:
   mtactl delete --queue yahoo.com/customer1
   mtactl delete --jobid spring --rcpt '*@example.com'
   mtactl delete --queue '*/*' --older-than 3d --dry-run
 
-It asks no question: --dry-run shows what would be deleted. --queue or --jobid must be given.
-Senders get no notice.";
+There is no confirmation prompt: use --dry-run to see what would be deleted. --queue or --jobid is
+required. No DSN is sent to the senders.";
 
 pub(super) const REROUTE_EXAMPLES: &str = "Examples:
   mtactl reroute --queue yahoo.com/customer1 --to customer2
   mtactl reroute --queue '*/customer1' --jobid spring --to newsletters
 
-Mail goes on at once by the other virtual MTA, or by the members of a pool in turn, and is as old
-as before. What is being sent stays; after `pause queue`, nothing is. Mail that comes later still
-goes by the old one: reroute-to-virtual-mta in its <domain> moves that, too.";
+The mail moves immediately to the other virtual MTA, or round-robin to the members of a pool, and
+keeps its age. Mail in flight is not moved; after `pause queue`, none is in flight. New mail still
+uses the old virtual MTA: set reroute-to-virtual-mta in its <domain> to move that too.";
 
-/// Which recipients.
+/// Options that select queued recipients.
 #[derive(Args, Debug)]
 pub(crate) struct Filter {
     #[arg(long, value_name = "DOMAIN[/VMTA]", help = WHICH)]
     pub(crate) queue: Option<String>,
-    /// Sender; '<>' for none
+    /// Only this sender; '<>' for the null sender
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) orig: Option<String>,
-    /// Recipient
+    /// Only this recipient
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) rcpt: Option<String>,
-    /// Job
+    /// Only this job
     #[arg(long, alias = "jobId", value_name = "ID")]
     pub(crate) jobid: Option<String>,
-    /// Envelope id
+    /// Only this envelope id
     #[arg(long, alias = "envId", value_name = "ID")]
     pub(crate) envid: Option<String>,
-    /// In the queue for at least this long, or since before a date: 30m, 4d, 2026-01-31
+    /// Only mail queued for at least this long, or since before this date: 30m, 4d, 2026-01-31
     #[arg(long, value_name = "TIME", value_parser = moment::age)]
     pub(crate) older_than: Option<Duration>,
 }
@@ -59,28 +59,28 @@ pub(crate) struct Filter {
 pub(crate) struct List {
     #[command(flatten)]
     pub(crate) filter: Filter,
-    /// Only those whose last attempt has no known result: the node that sent it ended meanwhile
+    /// Only recipients whose last attempt has an unknown result because the sending node stopped
     #[arg(long)]
     pub(crate) unknown: bool,
-    /// Recipients shown or changed; 0 means all
+    /// Maximum number of recipients to list or change; 0 means all
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub(crate) maxitems: u64,
-    /// Hold them: they wait until they are released
+    /// Hold the recipients until they are released
     #[arg(long, group = "action")]
     pub(crate) hold: bool,
-    /// Let those go that are held
+    /// Release held recipients
     #[arg(long, alias = "resume", group = "action")]
     pub(crate) release: bool,
-    /// Try them now instead of at their next time
+    /// Retry the recipients now instead of at their next retry time
     #[arg(long, group = "action")]
     pub(crate) retry_now: bool,
-    /// Changes nothing, for scripts made for PowerMTA: recipients on their way are always shown
+    /// Ignored, for compatibility with PowerMTA scripts: recipients in flight are always shown
     #[arg(long)]
-    #[allow(dead_code, reason = "it is there to be accepted")]
+    #[allow(dead_code, reason = "accepted for compatibility with PowerMTA")]
     pause: bool,
-    /// Changes nothing, for scripts made for PowerMTA: the next attempt is always shown
+    /// Ignored, for compatibility with PowerMTA scripts: the next attempt is always shown
     #[arg(long)]
-    #[allow(dead_code, reason = "it is there to be accepted")]
+    #[allow(dead_code, reason = "accepted for compatibility with PowerMTA")]
     schedule: bool,
 }
 
@@ -91,7 +91,7 @@ pub(crate) struct List {
 pub(crate) struct Reroute {
     #[command(flatten)]
     pub(crate) filter: Filter,
-    /// Virtual MTA or pool
+    /// Virtual MTA or pool to move the mail to
     #[arg(long, value_name = "VMTA")]
     pub(crate) to: String,
 }
@@ -103,7 +103,7 @@ pub(crate) struct Reroute {
 pub(crate) struct Delete {
     #[command(flatten)]
     pub(crate) filter: Filter,
-    /// Write no accounting rows
+    /// Do not write accounting rows
     #[arg(long)]
     pub(crate) no_accounting: bool,
     /// Only count what would be deleted, by queue

@@ -10,10 +10,11 @@ const QUEUES_EXAMPLES: &str = "Examples:
   mtactl show queues 'yahoo.com/*' --failing
   mtactl show queues --paused --maxitems 0
 
-Column oldest: how long its oldest message has waited, without those that are held; with >, it may
-be longer, since of a long queue only a part is looked at. It is told of the first 200 queues.
-Column st: P paused, B back-off mode; a line below says since when, until when and why. Column
-retry: when the queue is tried again.";
+Columns:
+  oldest  age of the oldest message that is not held, shown for the first 200 queues; > means
+          at least this age, because only part of a long queue is scanned
+  st      P for paused, B for back-off mode; a line below gives the start, the end and the reason
+  retry   time of the queue's next retry";
 
 const RATES_EXAMPLES: &str = "Examples:
   mtactl show rates
@@ -21,97 +22,114 @@ const RATES_EXAMPLES: &str = "Examples:
   mtactl show rates yahoo.com --by queue
   watch mtactl show rates
 
-Over all nodes; one that has just started has counted for less time. Column deferred: refused for
-now, each time that happens. Domains of a provider that share a queue are one line; where there are
-too many domains, the rest is the line *. `mtactl acct stats` looks further back.";
+Rates cover all nodes; a node that has just started has counted for a shorter time. The deferred
+column counts every temporary rejection. Domains of a provider that share a queue appear as one
+line. If there are too many domains, the rest are combined in the line *. For longer periods, use
+`mtactl acct stats`.";
 
 const LIMITS_EXAMPLES: &str = "Examples:
   mtactl show limits
   mtactl show limits 'yahoo.com/*'
   mtactl show limits '*/customer1' --maxitems 0
 
-Column cluster: the limit for all nodes together; at: a node; share: what it may use of the limit;
-used: its open connections; from: who shares the limit out. States: alone (no other node), safe
-share (its part without asking), granted (a lease), learning (a lease of a node that has just begun
-to share out), nothing (nobody to ask for a minute). Limits that no node uses are not shown.";
+Columns:
+  cluster  the limit for all nodes together
+  at       the node that the row describes
+  share    how much of the limit that node may use
+  used     its open connections
+  from     the node that grants the shares
+
+States:
+  alone       there is no other node
+  safe share  the share that the node may use without a lease
+  granted     the node holds a lease
+  learning    the lease is from a node that has only just started granting shares
+  nothing     no granting node has been reachable for a minute
+
+Limits that no node uses are not shown.";
 
 const WARMUP_EXAMPLES: &str = "Examples:
   mtactl show warmup
   mtactl show warmup 'yahoo.com/*'
   mtactl --json show warmup '*/news-new' --maxitems 0
 
-How far each cold virtual MTA is with each domain, over all nodes. Column day: of the schedule of
-max-cold-virtual-mta-msg; sent: recipients of today that it has, up to a fiftieth of the limit per
-node more; limit: how many it may have; since: its first day; used: the last one.";
+Shows the warm-up progress of each cold virtual MTA for each domain, over all nodes.
 
-/// What to show.
+Columns:
+  day    the current day of the max-cold-virtual-mta-msg schedule
+  sent   recipients assigned to it today; may be too high by up to 1/50 of the limit per node
+  limit  the most recipients that it may be assigned today
+  since  the first day on which it was used
+  used   the last day on which it was used";
+
+/// Subcommands of `show`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Show {
     /// Traffic, connections and queues
     #[command(after_help = "Examples:\n  mtactl show status")]
     Status,
-    /// Queues that hold recipients
+    /// Non-empty queues
     #[command(after_help = QUEUES_EXAMPLES)]
     Queues(Queues),
-    /// Queues that hold recipients, those with most first
+    /// Non-empty queues, those with the most recipients first
     #[command(after_help = QUEUES_EXAMPLES)]
     Topqueues(Queues),
-    /// Domains: queues added up over the virtual MTAs
+    /// Queue totals per domain, over all virtual MTAs
     #[command(after_help = "Examples:\n  mtactl show domains '*.fr' --vmta customer1")]
     Domains(Domains),
-    /// Domains, those with most recipients first
+    /// Queue totals per domain, those with the most recipients first
     #[command(after_help = "Examples:\n  mtactl show topdomains --maxitems 5")]
     Topdomains(Domains),
-    /// Virtual MTAs: queues added up over the domains
-    // Without the other name, `show vmta` would mean `vmta-settings` as well.
+    /// Queue totals per virtual MTA, over all domains
+    // Without the alias, `show vmta` would be an ambiguous prefix of `vmtas` and `vmta-settings`.
     #[command(alias = "vmta", after_help = "Examples:\n  mtactl show vmtas --sort rcpt")]
     Vmtas(Sorted),
-    /// Jobs that have recipients in queues
+    /// Jobs that have queued recipients
     #[command(after_help = "Examples:\n  mtactl show jobs --sort size --maxitems 5")]
     Jobs(Sorted),
     /// Recipients delivered, deferred and bounced per minute, by domain or virtual MTA
     #[command(after_help = RATES_EXAMPLES)]
     Rates(Rates),
-    /// Limits of the cluster, and each node's part of them
+    /// Cluster-wide limits and each node's share of them
     #[command(after_help = LIMITS_EXAMPLES)]
     Limits(Limits),
-    /// Cold virtual MTAs: what they have sent today of what they may
+    /// Warm-up of cold virtual MTAs: recipients sent today and the daily limit
     #[command(after_help = WARMUP_EXAMPLES)]
     Warmup(Warmup),
-    /// What queues must not use
+    /// Disabled source addresses
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl show disabled sources")]
     Disabled(Disabled),
-    /// TLS towards other servers in the last hour: share encrypted, ciphers, failures
+    /// Outbound TLS in the last hour: share of encrypted sessions, ciphers, failures
     #[command(after_help = super::tls::SHOW_EXAMPLES)]
     Tls(super::ShowTls),
-    /// Settings in force for a queue, and where each is set
+    /// Effective settings of a queue, and where each is set
     #[command(after_help = "Examples:\n  mtactl show settings yahoo.com/customer1")]
     Settings {
         #[arg(value_name = "DOMAIN[/VMTA]", help = WHICH_ONE)]
         queue: String,
     },
-    /// Settings of a virtual MTA, its source addresses, and the keys that sign its mail
+    /// Settings, source addresses and DKIM keys of a virtual MTA
     #[command(after_help = "Examples:\n  mtactl show vmta-settings customer1")]
     VmtaSettings {
-        /// Its name
+        /// Name of the virtual MTA
         vmta: String,
     },
     /// Version of the node
     #[command(after_help = "Examples:\n  mtactl show version")]
     Version,
-    /// One message: envelope, recipients, attempts, last reply, next time
+    /// One message: envelope, recipients, attempts, last reply, next retry
     #[command(after_help = "Examples:\n  mtactl show message 01K4Z3X5J8Q6W2E9R7T0YBVCNM")]
     Message {
-        /// Id, as in the Received header and in `list`
+        /// Message id, as shown in the Received header and by `list`
         id: String,
     },
 }
 
-/// What is disabled.
+/// Subcommands of `show disabled`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Disabled {
-    /// Source addresses that queues must not use, by `disable source` or after a server's reply
+    /// Source addresses disabled for queues, by `disable source` or by a server's SMTP reply
     #[command(after_help = "Examples:\n  mtactl show disabled sources yahoo.com/customer1")]
     Sources {
         #[arg(value_name = "DOMAIN[/VMTA]", help = WHICH)]
@@ -124,30 +142,30 @@ pub(crate) enum Disabled {
 pub(crate) struct Queues {
     #[arg(value_name = "DOMAIN[/VMTA]", help = WHICH)]
     pub(crate) pattern: Option<String>,
-    /// Only those with connections; `=no`: only those without
+    /// Only queues with open connections; `=no`: only queues without any
     #[arg(long, value_name = "yes|no", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "yes", value_parser = BoolishValueParser::new())]
     #[arg(hide_possible_values = true)]
     pub(crate) connected: Option<bool>,
-    /// Only those that are paused; `=no`: only the others
+    /// Only paused queues; `=no`: only queues that are not paused
     #[arg(long, value_name = "yes|no", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "yes", value_parser = BoolishValueParser::new())]
     #[arg(hide_possible_values = true)]
     pub(crate) paused: Option<bool>,
-    /// Only those in this mode
+    /// Only queues in this mode
     #[arg(long)]
     pub(crate) mode: Option<Mode>,
-    /// Only those with an error
+    /// Only queues with an error
     #[arg(long)]
     pub(crate) failing: bool,
-    /// Changes nothing, for scripts made for PowerMTA: errors are always shown
+    /// Ignored, for compatibility with PowerMTA scripts: errors are always shown
     #[arg(long)]
-    #[allow(dead_code, reason = "it is there to be accepted")]
+    #[allow(dead_code, reason = "accepted for compatibility with PowerMTA")]
     errors: bool,
-    /// Leave out events of single recipients
+    /// Omit events that concern individual recipients
     #[arg(long)]
     pub(crate) no_rcpt_events: bool,
-    /// Also show changes of mode
+    /// Also show mode changes
     #[arg(long)]
     pub(crate) mode_events: bool,
     #[command(flatten)]
@@ -157,21 +175,21 @@ pub(crate) struct Queues {
 /// Options of `show rates`.
 #[derive(Args, Debug)]
 pub(crate) struct Rates {
-    /// Which queues; without /VMTA, those of all virtual MTAs
+    /// Queue pattern; without /VMTA it matches all virtual MTAs
     #[arg(value_name = "DOMAIN[/VMTA]")]
     pub(crate) pattern: Option<String>,
-    /// What each line is about
+    /// How to group the rates
     #[arg(long, value_name = "WHAT", default_value = "domain")]
     pub(crate) by: RatesBy,
-    /// Lines shown, those with most recipients first; 0 shows all
+    /// Maximum number of lines to show, those with the most recipients first; 0 shows all
     #[arg(long, value_name = "N", default_value_t = 20)]
     pub(crate) maxitems: u32,
 }
 
-/// What rates are about.
+/// How `show rates` groups its lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum RatesBy {
-    /// Domain, or provider
+    /// Domain or provider
     Domain,
     /// Virtual MTA
     Vmta,
@@ -182,10 +200,10 @@ pub(crate) enum RatesBy {
 /// Options of `show limits`.
 #[derive(Args, Debug)]
 pub(crate) struct Limits {
-    /// Which queues; limits of a virtual MTA are those of */VMTA
+    /// Queue pattern; */VMTA selects the limits of a virtual MTA
     #[arg(value_name = "DOMAIN[/VMTA]")]
     pub(crate) pattern: Option<String>,
-    /// Rows shown; 0 shows all
+    /// Maximum number of rows to show; 0 shows all
     #[arg(long, value_name = "N", default_value_t = 20)]
     pub(crate) maxitems: u32,
 }
@@ -193,10 +211,10 @@ pub(crate) struct Limits {
 /// Options of `show warmup`.
 #[derive(Args, Debug)]
 pub(crate) struct Warmup {
-    /// Which domains and cold virtual MTAs
+    /// Pattern of domains and cold virtual MTAs
     #[arg(value_name = "DOMAIN[/VMTA]")]
     pub(crate) pattern: Option<String>,
-    /// Rows shown; 0 shows all
+    /// Maximum number of rows to show; 0 shows all
     #[arg(long, value_name = "N", default_value_t = 20)]
     pub(crate) maxitems: u32,
 }
@@ -204,40 +222,41 @@ pub(crate) struct Warmup {
 /// Options of `show domains`.
 #[derive(Args, Debug)]
 pub(crate) struct Domains {
-    /// Which domains
+    /// Domain pattern
     #[arg(value_name = "DOMAIN")]
     pub(crate) pattern: Option<String>,
     /// Only queues of this virtual MTA
     #[arg(long, value_name = "NAME")]
     pub(crate) vmta: Option<String>,
-    /// Only those with connections; `=no`: only those without
+    /// Only domains with open connections; `=no`: only domains without any
     #[arg(long, value_name = "yes|no", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "yes", value_parser = BoolishValueParser::new())]
     #[arg(hide_possible_values = true)]
     pub(crate) connected: Option<bool>,
-    /// Only those with an error
+    /// Only domains with an error
     #[arg(long)]
     pub(crate) failing: bool,
-    /// Changes nothing, for scripts made for PowerMTA: errors are always shown
+    /// Ignored, for compatibility with PowerMTA scripts: errors are always shown
     #[arg(long)]
-    #[allow(dead_code, reason = "it is there to be accepted")]
+    #[allow(dead_code, reason = "accepted for compatibility with PowerMTA")]
     errors: bool,
     #[command(flatten)]
     pub(crate) sorted: Sorted,
 }
 
-/// Order and length of a table.
+/// Sort order and row limit of a table.
 #[derive(Args, Debug)]
 pub(crate) struct Sorted {
-    /// Rows shown; 0 shows all. Without it 20 queues or domains, and all virtual MTAs and jobs
+    /// Maximum number of rows to show; 0 shows all. The default is 20 for queues and domains, and
+    /// all for virtual MTAs and jobs
     #[arg(long, value_name = "N")]
     pub(crate) maxitems: Option<u32>,
-    /// Order of the rows
+    /// Sort order of the rows
     #[arg(long, value_name = "ORDER")]
     pub(crate) sort: Option<Sort>,
 }
 
-/// Order of rows.
+/// Sort order of a table's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Sort {
     /// By name
@@ -251,8 +270,8 @@ pub(crate) enum Sort {
 /// Mode of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Mode {
-    /// Normal limits
+    /// The normal limits apply
     Normal,
-    /// Those of the backoff-... settings
+    /// The limits of the backoff-... settings apply
     Backoff,
 }

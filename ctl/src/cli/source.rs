@@ -13,15 +13,17 @@ pub(super) const EXAMPLES: &str = "Examples:
   mtactl show disabled sources
   mtactl enable source 192.0.2.7 yahoo.com/customer1
 
-The other addresses of the virtual MTA take over. If it has no other, the queue waits.";
+While an address is disabled, the queue uses the other addresses of its virtual MTA. If there are
+none, its mail stays queued.";
 
-/// What not to use.
+/// Subcommands of `disable`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Disable {
-    /// Keep queues from using a source address, on all nodes
+    /// Disable a source address for queues, on all nodes
     #[command(after_help = EXAMPLES)]
     Source {
-        /// Enable it again after this time: 30m, 12h, 4d; without it, `enable source` does
+        /// Re-enable the address after this time: 30m, 12h, 4d; by default it stays disabled until
+        /// `enable source`
         #[arg(long, value_name = "TIME", value_parser = parse_duration)]
         reenable_after: Option<Duration>,
         /// Source address
@@ -31,10 +33,10 @@ pub(crate) enum Disable {
     },
 }
 
-/// What to use again.
+/// Subcommands of `enable`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Enable {
-    /// Let queues use a source address again, on all nodes
+    /// Re-enable a source address for queues, on all nodes
     #[command(after_help = EXAMPLES)]
     Source {
         /// Source address

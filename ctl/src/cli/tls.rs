@@ -7,33 +7,35 @@ pub(super) const SHOW_EXAMPLES: &str = "Examples:
   mtactl show tls yahoo.com
   mtactl show tls '*.example' --maxitems 5
 
-What happened on the way to other servers in the last hour, over all nodes. Column share: encrypted
-sessions of all sessions. Column failed: attempts at a host that TLS let fail, so that there was no
-session. With a domain, or with `*`, the details are those of each domain that is shown.";
+Covers outbound connections of all nodes in the last hour. With a domain or `*`, details are given
+separately for each domain shown.
+
+Columns:
+  share   encrypted sessions as a share of all sessions
+  failed  attempts to reach a host that failed because of TLS, so that no session took place";
 
 pub(super) const EXAMPLES: &str = "Examples:
   mtactl tls broken
   mtactl tls forget mx1.example.com
 
-A host whose TLS failed is spared STARTTLS for the time of tls-broken-host-memory, where
-opportunistic encryption is configured. All nodes know of it. `mtactl show tls` shows what happened
-lately.";
+Where TLS is opportunistic, STARTTLS is skipped for a host whose TLS has failed, for the time set
+by tls-broken-host-memory. All nodes share these records. `mtactl show tls` shows recent results.";
 
-/// What to do about TLS towards other servers.
+/// Subcommands of `tls`, which manages the records of hosts with broken TLS.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Tls {
-    /// Hosts whose TLS is remembered as broken, since when, until when and why
+    /// List hosts whose TLS is recorded as broken, with the start, expiry and reason
     #[command(
         alias = "list",
         after_help = "Examples:\n  mtactl tls broken\n  mtactl --json tls \
                                             broken"
     )]
     Broken,
-    /// Forget that a host's TLS is broken, on all nodes: it is tried again
+    /// Clear a host's broken-TLS record on all nodes, so that TLS is tried again
     #[command(after_help = "Examples:\n  mtactl tls forget mx1.example.com\n  mtactl tls forget \
                             192.0.2.7\n  mtactl tls forget '*'")]
     Forget {
-        /// Name, address or ADDRESS:PORT; '*' for all
+        /// Host name, IP address or ADDRESS:PORT; '*' for all hosts
         #[arg(value_name = "HOST|ADDRESS|*")]
         host: String,
     },
@@ -42,9 +44,9 @@ pub(crate) enum Tls {
 /// Options of `show tls`.
 #[derive(Args, Debug)]
 pub(crate) struct ShowTls {
-    /// Which domain, * allowed
+    /// Domain to show; * is a wildcard
     pub(crate) domain: Option<String>,
-    /// Domains shown; 0 shows all
+    /// Maximum number of domains to show; 0 shows all
     #[arg(long, value_name = "N", default_value_t = 20)]
     pub(crate) maxitems: u32,
 }

@@ -1,4 +1,4 @@
-//! `acct status` and `rotate acct`.
+//! The `acct status` and `rotate acct` commands.
 
 mod csv_reader;
 pub(crate) mod find;
@@ -38,7 +38,7 @@ pub(super) async fn status(mut client: Client, output: &Output) -> Done {
 
 fn render(reply: &AcctStatusReply) -> Answer {
     let collector = match (reply.collector, reply.here) {
-        (0, _) => "no node collects rows now: they wait".to_owned(),
+        (0, _) => "no node is collecting rows, so they are kept waiting".to_owned(),
         (_, true) => "this node collects rows".to_owned(),
         (node, false) => format!("node n{node} collects rows"),
     };
@@ -115,7 +115,8 @@ fn files(replicas: &[AcctReplica]) -> Table {
     table
 }
 
-/// A table of its own, where any are configured: only one node posts.
+/// Renders the webhook table, or nothing if no webhook is configured. It is a separate table
+/// because only one node posts.
 fn webhooks(replicas: &[AcctReplica]) -> String {
     let mut table = Table::new(&[
         ("node", Align::Left),
@@ -172,7 +173,7 @@ mod tests {
     use crate::output::human;
 
     #[test]
-    fn replicas_and_files_are_tables_and_the_backlog_is_said() {
+    fn status_shows_replicas_files_and_the_backlog() {
         let file = AcctFile {
             target: "acct.csv".into(),
             directory: "/var/log/convoy".into(),

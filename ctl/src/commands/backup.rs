@@ -1,4 +1,5 @@
-//! `backup` and `restore`.
+//! The `backup` and `restore` commands, which save and restore replicated state other than queued
+//! mail.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
@@ -19,7 +20,7 @@ use crate::error::Error;
 use crate::format::{plain, time, time_zoned};
 use crate::output::{Answer, Output};
 
-/// What a reply holds besides the file.
+/// Allowance, in bytes, for the fields of a reply other than the backup file.
 const REPLY_OVERHEAD: usize = 64 << 10;
 
 /// Options of `backup`.
@@ -29,8 +30,8 @@ const REPLY_OVERHEAD: usize = 64 << 10;
   mtactl --local backup convoy.backup
 
 The file holds the pushed configuration with its history and passwords, pauses, back-off modes,
-disabled sources, warm-up counts and TLS state. It holds no queued mail. --local saves what the
-asked node has, even when no majority of the nodes answers.")]
+disabled sources, warm-up counts and TLS state. It holds no queued mail. --local saves the connected
+node's copy of the state, even without a quorum.")]
 pub(crate) struct Backup {
     /// The file to write, with mode 0600; an existing one is replaced
     file: PathBuf,
@@ -41,12 +42,12 @@ pub(crate) struct Backup {
 #[command(after_help = "Examples:
   mtactl restore convoy.backup
 
-Every node checks the saved configuration first; an error changes nothing. A restore adds and
-overwrites but removes nothing, and can be repeated. Members and the CA stay as they are.")]
+Every node checks the saved configuration first; after an error, nothing is changed. A restore adds
+and overwrites but removes nothing, and can be repeated. The membership and the CA are not changed.")]
 pub(crate) struct Restore {
-    /// A file that `mtactl backup` has written; - for standard input
+    /// File written by `mtactl backup`; - for standard input
     file: PathBuf,
-    /// Restore although some nodes do not answer; they follow when they are back
+    /// Restore even if some nodes are unreachable; they catch up when they return
     #[arg(long)]
     skip_unreachable: bool,
 }
@@ -95,21 +96,21 @@ fn text(reply: &RestoreReply) -> String {
     text += &lines("Not restored", &reply.not_restored);
     if !reply.operators_to_renew.is_empty() {
         text += &format!(
-            "Credentials of the saved cluster are not valid here. `mtactl cluster operator` makes \
-             new ones for: {}\n",
+            "Credentials of the saved cluster are not valid here. Use `mtactl cluster operator` \
+             to issue new ones for: {}\n",
             plain(&reply.operators_to_renew.join(", "))
         );
     }
     text
 }
 
-/// The result in a sentence; an error unless everything is restored.
+/// Summarises the result in a sentence. It is an `Err` unless everything was restored.
 fn verdict(reply: &RestoreReply) -> Result<String, String> {
     let any = |counts: &[Count]| counts.iter().any(|count| count.items > 0);
     let configuration = match &reply.configuration {
         Some(pushed) if pushed.outcome() == ConfigOutcome::Unreachable => {
-            return Err("Nothing was changed: not every node could check the configuration. \
-                        --skip-unreachable restores without those that do not answer."
+            return Err("Nothing was changed: not every node could check the configuration. Add \
+                 --skip-unreachable to restore without the unreachable nodes."
                 .to_owned());
         }
         Some(pushed) => format!(" {}", push::verdict(pushed)?),
@@ -123,11 +124,12 @@ fn verdict(reply: &RestoreReply) -> Result<String, String> {
         )),
         (_, true) => Err(format!(
             "The restore is incomplete: the cluster has no room for some items, or they were \
-             changed meanwhile.{configuration}"
+             changed concurrently.{configuration}"
         )),
         (true, false) => Ok(format!("The backup of {made} is restored.{configuration}")),
         (false, false) => Ok(format!(
-            "Nothing was changed: the cluster already has all that the backup of {made} can give it."
+            "Nothing was changed: the cluster already has everything that can be restored from \
+             the backup of {made}."
         )),
     }
 }
@@ -159,9 +161,10 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The file that a backup to `path` replaces. A rename must not replace a symbolic link or a device.
+/// Resolves `path` to the regular file that the backup replaces, so that the rename never replaces
+/// a symbolic link or a device.
 fn replaceable(path: &Path) -> io::Result<PathBuf> {
-    let no_file = || io::Error::other("a backup is written to a regular file");
+    let no_file = || io::Error::other("a backup can only be written to a regular file");
     match fs::metadata(path) {
         _ if path == Path::new("-") => Err(no_file()),
         Ok(existing) if existing.is_file() => fs::canonicalize(path),

@@ -1,4 +1,5 @@
-//! `cluster …`: making a cluster, and letting nodes and operators into it; the rest is in `members`.
+//! The `cluster` commands that bootstrap a cluster and admit nodes and operators. Membership and
+//! leadership commands are in `members`.
 
 pub(crate) mod audit;
 mod ca;
@@ -22,51 +23,51 @@ use crate::output::{Answer, Output};
 const INIT_EXAMPLES: &str = "Examples:
   mtactl cluster init
 
-The configuration must name a cluster-listener, and a cluster-address where that does not say how
-others reach it. The node goes on working meanwhile.";
+The configuration must set cluster-listener, and also cluster-address if the listener's address is
+not the one at which other nodes reach this node. The node keeps working during the bootstrap.";
 
 const TOKEN_EXAMPLES: &str = "Examples:
   mtactl cluster token
   mtactl cluster token --ttl 15m
   mtactl cluster token --replaces n3
 
-A token lets one node join, once:
+A token can be used once, to let one node join:
   mtad --config /etc/convoy/config --join mx1.example.com:2526 --token TOKEN";
 
-/// What to do with the cluster.
+/// Subcommands of `cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cluster {
     #[command(flatten)]
     Members(members::Members),
-    /// Make a cluster of this node, which others can join then
+    /// Bootstrap a cluster from this node, so that other nodes can join it
     #[command(after_help = INIT_EXAMPLES)]
     Init,
-    /// Print a token with which a new node joins
+    /// Print a join token for a new node
     #[command(after_help = TOKEN_EXAMPLES)]
     Token {
-        /// How long it is good
+        /// How long the token is valid
         #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
         ttl: Duration,
-        /// Member whose place the new node takes: n3
+        /// Member that the new node replaces: n3
         #[arg(long, value_name = "NODE", value_parser = parse_node)]
         replaces: Option<u64>,
     },
-    /// Print credentials for mtactl on another machine, list them, take them back
+    /// Issue, list or revoke credentials for running mtactl on another machine
     #[command(after_help = operators::EXAMPLES)]
     Operator(operators::Operator),
-    /// Show the authority that certificates come from, or put a new one in its place
+    /// Show or rotate the cluster's CA
     #[command(after_help = ca::EXAMPLES)]
     Authority(ca::Authority),
 }
 
-/// `n3` or `3`.
+/// Parses a node id, written as `n3` or `3`.
 pub(crate) fn parse_node(text: &str) -> Result<u64, String> {
     let digits = text.strip_prefix(['n', 'N']).unwrap_or(text);
     let number = digits.parse().ok().filter(|number| *number > 0);
-    number.ok_or_else(|| format!("`{text}` is no node: write for instance n3"))
+    number.ok_or_else(|| format!("`{text}` is not a node id: write, for example, n3"))
 }
 
-/// Does what the command line says.
+/// Runs a `cluster` command.
 pub(super) async fn run(client: Client, output: &Output, what: Cluster) -> Done {
     match what {
         Cluster::Members(what) => members::run(client, output, what).await,
@@ -83,8 +84,8 @@ async fn init(mut client: Client, output: &Output) -> Done {
         text: String::new(),
         data: json!({"cluster": reply.cluster, "node": reply.node, "address": reply.address}),
         message: format!(
-            "Cluster {} made. This is node n{}, at {} for the others; `mtactl cluster token` lets \
-             the next one in.",
+            "Cluster {} created. This is node n{}, reachable by other nodes at {}; run `mtactl \
+             cluster token` to add the next node.",
             reply.cluster, reply.node, reply.address
         ),
     })?)
@@ -99,7 +100,8 @@ pub(super) async fn token(
     let request =
         proto::ClusterTokenRequest { ttl_ms: millis(ttl), replaces: replaces.unwrap_or(0) };
     let reply = client.cluster_token(request).await?.into_inner();
-    // A script takes standard output as it is; a person wants to copy a line.
+    // A script needs the bare token on standard output. On a terminal, print a command line to
+    // copy.
     let copied = io::stdout().is_terminal() && !output.is_for_programs();
     let token = if copied { &reply.token } else { "TOKEN" };
     let advice = advice(&reply, token);
@@ -112,8 +114,8 @@ pub(super) async fn token(
 
 fn advice(reply: &proto::ClusterTokenReply, token: &str) -> String {
     format!(
-        "Good once, until {}. On the new node, with a configuration of its own and an empty \
-         spool:\n  mtad --config FILE --join {} --token {token}\n",
+        "Valid for one use, until {}. On the new node, with its own configuration and an empty \
+         spool, run:\n  mtad --config FILE --join {} --token {token}\n",
         time(reply.expires_ms),
         reply.address
     )
@@ -137,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_are_named_by_number() {
+    fn node_ids_parse_with_or_without_prefix() {
         for (text, node) in [("n3", Some(3)), ("3", Some(3)), ("n0", None), ("", None), ("x", None)]
         {
             assert_eq!(parse_node(text).ok(), node, "{text}");
@@ -145,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_stands_alone_for_people_and_with_its_place_for_scripts() {
+    fn text_output_is_the_bare_token_and_json_adds_the_address() {
         let answer = shown(&proto::ClusterTokenReply {
             token: "cj1-abc".to_owned(),
             expires_ms: 1,

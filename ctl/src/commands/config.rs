@@ -1,4 +1,4 @@
-//! `reload` and `config check`.
+//! The `reload` and `config check` commands.
 
 mod bundle;
 pub(crate) mod push;
@@ -30,7 +30,7 @@ pub(super) async fn reload(mut client: Client, output: &Output) -> Done {
         return Ok(output.answer(&answer)?);
     }
     let said = format!(
-        "Configuration not reloaded{}: the running one stays in force there.",
+        "Configuration not reloaded{}: the running configuration stays in effect.",
         if reply.others.is_empty() && reply.missing.is_empty() {
             String::new()
         } else {
@@ -40,15 +40,15 @@ pub(super) async fn reload(mut client: Client, output: &Output) -> Done {
     Err(output.found(&answer, &said))
 }
 
-/// Nodes that go on as they were.
+/// Names of the nodes that did not apply the configuration or did not respond.
 fn refusing(reply: &ReloadReply) -> Vec<String> {
-    let asked = (!reply.applied).then(|| "the asked node".to_owned());
+    let asked = (!reply.applied).then(|| "the connected node".to_owned());
     let others = reply.others.iter().filter(|other| !other.applied).map(|other| other.node);
     let missing = reply.missing.iter().map(|gone| gone.node);
     asked.into_iter().chain(others.chain(missing).map(|node| format!("n{node}"))).collect()
 }
 
-/// Findings of all nodes, those of others behind their names.
+/// Renders the diagnostics of all nodes. Those of other nodes are prefixed with the node's name.
 fn reloaded(reply: &ReloadReply) -> Answer {
     let mut answer = render(&reply.diagnostics, Ok("Configuration reloaded."));
     for other in &reply.others {
@@ -75,7 +75,8 @@ pub(super) async fn check(mut client: Client, output: &Output, file: Option<Path
     tell(output, &reply.diagnostics, verdict)
 }
 
-/// Standard input is sent as text; a file is read by the node, which knows where its includes are.
+/// Chooses what to send: standard input as text, or a file as a path, so that the node reads it and
+/// resolves its includes.
 fn source(file: Option<PathBuf>) -> Result<What, Error> {
     let Some(file) = file else { return Ok(What::Path(String::new())) };
     let local = |error: std::io::Error| Error::Local(format!("{}: {error}", file.display()));
@@ -86,12 +87,12 @@ fn source(file: Option<PathBuf>) -> Result<What, Error> {
     let mut text = String::new();
     std::io::stdin().take(LARGEST + 1).read_to_string(&mut text).map_err(local)?;
     if text.len() as u64 > LARGEST {
-        return Err(Error::Local(format!("standard input holds more than {LARGEST} bytes")));
+        return Err(Error::Local(format!("standard input is larger than {LARGEST} bytes")));
     }
     Ok(What::Text(text))
 }
 
-/// Prints the findings; an error among them is a failure of the command.
+/// Prints the diagnostics, and fails the command if `verdict` is an `Err`.
 fn tell(output: &Output, findings: &[Diagnostic], verdict: Result<&str, &str>) -> Done {
     let answer = render(findings, verdict);
     match verdict {
@@ -121,7 +122,8 @@ fn severity(finding: &Diagnostic) -> &'static str {
     }
 }
 
-/// `FILE:LINE:COLUMN: error: TEXT`, as editors find it; a longer text keeps its lines.
+/// Formats a diagnostic as `FILE:LINE:COLUMN: error: TEXT`, which editors recognise. Line breaks in
+/// the text are kept.
 pub(super) fn line(finding: &Diagnostic) -> String {
     let text: Vec<String> = finding.text.lines().map(plain).collect();
     let place = match (finding.file.as_str(), finding.line) {
@@ -143,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn findings_name_their_place() {
+    fn diagnostics_start_with_their_location() {
         for (given, expected) in [
             (
                 finding(Severity::Error, "/etc/convoy/config", 11, "argument missing"),
@@ -158,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reload_names_the_nodes_that_go_on_as_they_were() {
+    fn a_reload_names_the_nodes_that_did_not_apply_it() {
         let other = |node, applied, diagnostics| NodeReload { node, applied, diagnostics };
         let broken = finding(Severity::Error, "/c", 1, "odd");
         let reply = ReloadReply {
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_named_in_full() {
+    fn a_file_is_sent_as_an_absolute_path() {
         let What::Path(path) = source(Some("config".into())).unwrap() else { panic!("no path") };
         assert!(Path::new(&path).is_absolute() && path.ends_with("/config"), "{path}");
         assert_eq!(source(None).unwrap(), What::Path(String::new()));

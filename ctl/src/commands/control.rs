@@ -1,4 +1,4 @@
-//! `rotate log`, `clear dnscache`, `reset counters` and `drain`.
+//! Node control commands: `rotate log`, `clear dnscache`, `reset counters` and `drain`.
 
 use std::time::Duration;
 
@@ -32,8 +32,8 @@ pub(super) async fn reset(mut client: Client, output: &Output, what: Reset) -> D
     missing::told(output, Answer::message("Traffic counters reset."), &reply.missing)
 }
 
-/// How long the others may take to catch up. In Kubernetes the next node is drained as soon as the one
-/// before it takes mail again.
+/// How long `drain` waits for the other nodes to catch up. Kubernetes drains the next node as soon
+/// as the previous one accepts mail again, when it may still lag.
 const CATCH_UP: Duration = Duration::from_secs(300);
 
 pub(super) async fn drain(mut client: Client, output: &Output) -> Done {
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_that_stay_are_told() {
+    fn the_message_counts_partitions_that_were_not_transferred() {
         let message = |handed_over, kept| drained(&DrainReply { handed_over, kept }).message;
         assert_eq!(message(8, 0), "Drained: 8 partition(s) handed over.");
         assert_eq!(

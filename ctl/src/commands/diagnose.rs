@@ -1,4 +1,4 @@
-//! `trace` and `resolve`: lines as they come.
+//! The `trace` and `resolve` commands, which print lines as the node streams them.
 
 mod check_sources;
 pub(crate) mod dkim;
@@ -17,7 +17,8 @@ use crate::error::Error;
 use crate::format::{plain, time, time_zoned};
 use crate::output::{Answer, Output};
 
-/// For programs, one answer whose lines are written as they come, since a trace may last.
+/// Prints the SMTP transcript. Machine-readable output is a single document, written incrementally
+/// because a trace can take long.
 pub(super) async fn trace(mut client: Client, output: &Output, options: Trace) -> Done {
     let Trace { queue, retry_recipients } = options;
     let request = TraceRequest { queue: queue.clone(), retry_recipients };
@@ -34,13 +35,14 @@ pub(super) async fn trace(mut client: Client, output: &Output, options: Trace) -
     Ok(())
 }
 
-/// A queue without mail, or of another virtual MTA, may never connect.
+/// The hint shown while waiting. The queue may never connect if it is empty or the mail uses
+/// another virtual MTA.
 fn waiting(queue: &str) -> String {
     let (domain, vmta) = split_queue(queue);
     let vmta = if vmta.is_empty() { "{default}" } else { &vmta };
     format!(
-        "Waiting for the next connection of {domain}/{vmta}. If none comes, `mtactl why {domain}` \
-         says why; Ctrl-C ends this."
+        "Waiting for the next connection of {domain}/{vmta}. If there is none, `mtactl why \
+         {domain}` explains why; press Ctrl-C to stop."
     )
 }
 
@@ -80,7 +82,7 @@ pub(super) async fn resolve(mut client: Client, output: &Output, options: Resolv
     let answer = Answer::data(String::new(), json!({"step": data, "problems": problems}));
     match problems {
         0 => Ok(output.answer(&answer)?),
-        n => Err(output.found(&answer, &format!("{n} step(s) did not work."))),
+        n => Err(output.found(&answer, &format!("{n} step(s) failed."))),
     }
 }
 
@@ -88,7 +90,7 @@ fn step_line(step: &ResolveStep) -> String {
     let mark = match step.kind() {
         StepKind::Unspecified | StepKind::Fact => "",
         StepKind::Problem => "! ",
-        // As in the log: what the peer says is >>>, what we say is <<<.
+        // As in the log, `>>>` marks lines received and `<<<` lines sent.
         StepKind::Received => ">>> ",
         StepKind::Sent => "<<< ",
     };
@@ -110,13 +112,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_waits_is_told_for_which_queue() {
+    fn the_waiting_hint_names_the_queue() {
         assert!(waiting("a.com").contains(" a.com/{default}. "));
-        assert!(waiting("a.com/v").contains(" a.com/v. If none comes, `mtactl why a.com`"));
+        assert!(waiting("a.com/v").contains(" a.com/v. If there is none, `mtactl why a.com`"));
     }
 
     #[test]
-    fn lines_of_the_peer_point_inwards() {
+    fn steps_are_prefixed_by_kind_and_direction() {
         for (kind, expected) in [
             (StepKind::Fact, "220 x?\n"),
             (StepKind::Problem, "! 220 x?\n"),

@@ -1,4 +1,4 @@
-//! `show queues` and `show topqueues`.
+//! The `show queues` and `show topqueues` commands.
 
 pub(crate) mod limits;
 pub(crate) mod message;
@@ -24,11 +24,11 @@ use crate::missing;
 use crate::output::{Answer, Output};
 use crate::table::{Align, Table};
 
-/// Rows that are shown to who does not say how many.
+/// Number of rows shown without `--maxitems`.
 pub(super) const USUAL_ROWS: u32 = 20;
-/// What one reply causes is told within this time.
+/// Events less than this many milliseconds apart may stem from the same SMTP reply.
 const SAME_MOMENT_MS: u64 = 2000;
-/// `queue-priority` of queues for which nothing is said; not worth a line.
+/// The default `queue-priority`, which is not printed.
 const USUAL_PRIORITY: u32 = 50;
 
 pub(super) async fn queues(
@@ -61,7 +61,7 @@ pub(super) async fn queues(
     Ok(())
 }
 
-/// Queues as they are asked for, and how many there are.
+/// Fetches the queues that match the request, and the trailer with their total number.
 pub(super) async fn ask(
     client: &mut Client,
     request: QueuesRequest,
@@ -77,7 +77,7 @@ pub(super) async fn ask(
     }
 }
 
-/// The mode as the protocol names it.
+/// Converts a mode to its protobuf value.
 pub(super) const fn mode(mode: Mode) -> QueueMode {
     match mode {
         Mode::Normal => QueueMode::Normal,
@@ -90,7 +90,7 @@ fn render(rows: &[QueueRow], end: &ListEnd) -> Answer {
     Answer::data(text(rows) + &footer + &missing::text(&end.missing), tree::queues(rows, end))
 }
 
-/// One line per queue; its events below it, indented.
+/// Renders one line per queue, with its events indented below it.
 fn text(rows: &[QueueRow]) -> String {
     let mut table = Table::new(&[
         ("queue", Align::Left),
@@ -134,8 +134,8 @@ fn text(rows: &[QueueRow]) -> String {
     text
 }
 
-/// Events without those that only repeat what is shown of the same moment: one reply is the last error
-/// of a queue, and is told of its connection and of the recipient.
+/// The queue's events without duplicates. One SMTP reply can appear at the same time as the queue's
+/// last error, a connection event and a recipient event, and is shown only once.
 pub(super) fn news(row: &QueueRow) -> Vec<&QueueEvent> {
     let mut told = vec![(row.last_error_ms, row.last_error.as_str())];
     let mut news = Vec::new();
@@ -143,7 +143,7 @@ pub(super) fn news(row: &QueueRow) -> Vec<&QueueEvent> {
         let what = match event.kind() {
             EventKind::RecipientEvent => event.text.split_once(": ").map(|(_, what)| what),
             EventKind::Unspecified | EventKind::QueueEvent => None,
-            // Whoever asks for these wants all of them.
+            // Mode events are requested explicitly, so all of them are kept.
             EventKind::ModeEvent => {
                 news.push(event);
                 continue;
@@ -163,7 +163,7 @@ pub(super) fn news(row: &QueueRow) -> Vec<&QueueEvent> {
     news
 }
 
-/// Since when, until when and why a queue is in back-off mode.
+/// Describes a queue's back-off mode: start, end and reason.
 pub(super) fn backoff(row: &QueueRow) -> String {
     let until = match row.mode_until_ms {
         0 => String::new(),
@@ -172,13 +172,13 @@ pub(super) fn backoff(row: &QueueRow) -> String {
     format!("backoff since {}{until}: {}", time(row.mode_since_ms), plain(&row.mode_reason))
 }
 
-/// How long the oldest message has waited, or longer.
+/// The age of the oldest message, prefixed with `>` if it is only a lower bound.
 fn oldest(row: &QueueRow) -> String {
     let more = if row.may_be_older { ">" } else { "" };
     row.oldest_s.map_or_else(String::new, |oldest_s| format!("{more}{}", age(oldest_s)))
 }
 
-/// `P` paused, `B` back-off mode.
+/// The `st` column: `P` for paused, `B` for back-off mode.
 fn state(row: &QueueRow) -> String {
     let paused = if row.paused { "P" } else { "" };
     let backoff = if row.mode() == QueueMode::Backoff { "B" } else { "" };
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn queues_are_a_table_with_events_below() {
+    fn queues_are_shown_as_a_table_with_events_below() {
         let expected = "\
 queue                #rcpt  kbytes  conn  oldest  st  retry  last error
 yahoo.com/{default}  12345    50.0     2  >3h20m  PB         421 4.7.0 \"busy\"?[31m
@@ -238,7 +238,7 @@ a.io/v1                  1     0.0     0     50s
     }
 
     #[test]
-    fn one_reply_is_told_once() {
+    fn one_smtp_reply_is_shown_once() {
         let event = |kind: EventKind, at_ms, text: &str| QueueEvent {
             kind: kind.into(),
             at_ms,
@@ -261,7 +261,7 @@ a.io/v1                  1     0.0     0     50s
     }
 
     #[test]
-    fn no_queue_is_still_a_table() {
+    fn an_empty_list_still_has_a_header() {
         let answer = render(&[], &ListEnd::default());
         let expected = "queue  #rcpt  kbytes  conn  oldest  st  retry  last error\n\
                         0 of 0 queues shown.\n";
@@ -269,7 +269,7 @@ a.io/v1                  1     0.0     0     50s
     }
 
     #[test]
-    fn scripts_get_the_text_unchanged() {
+    fn json_output_keeps_control_characters() {
         let answer = render(&rows(), &ListEnd { shown: 2, total: 30, missing: vec![] });
         let json: Value = serde_json::from_str(&machine(&answer)).unwrap();
         let queue = &json["data"]["queue"][0];

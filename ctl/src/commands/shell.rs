@@ -1,4 +1,4 @@
-//! `completions` and `man`: made from the command line's own description.
+//! The `completions` and `man` commands. Their output is generated from the clap definition.
 
 use std::io;
 
@@ -21,7 +21,8 @@ pub(super) fn manual(output: &Output) -> Done {
     Ok(output.document(&tidy(&String::from_utf8_lossy(&page)))?)
 }
 
-/// Each section that is rendered brings the definition of the apostrophe; once is enough.
+/// Cleans up the roff source. Each rendered section repeats the definition of the apostrophe, so
+/// only the first is kept.
 fn tidy(page: &str) -> String {
     let definition = |line: &&str| line.starts_with(".ie \\n(.g") || line.starts_with(".el .ds Aq");
     let (once, rest) = (page.lines().filter(definition).take(2), page.lines());
@@ -33,7 +34,7 @@ fn tidy(page: &str) -> String {
     text.replace(".SH EXTRA\n", ".SH NOTES\n")
 }
 
-/// One page: the program, then every command with its options and examples.
+/// Renders a single man page: `mtactl` itself, then every command with its options and examples.
 fn render(page: &mut Vec<u8>) -> io::Result<()> {
     let mut command = Cli::command();
     command.build();
@@ -78,7 +79,7 @@ fn render_command(command: &Command, page: &mut Vec<u8>) -> io::Result<()> {
         man.render_options_section(&mut parts)?;
     }
     man.render_extra_section(&mut parts)?;
-    // The sections of a command stand one level below its heading.
+    // Demote a command's sections to one level below its heading.
     let text = String::from_utf8_lossy(&parts);
     let text = text.replace(".SH DESCRIPTION\n", "").replace(".SH OPTIONS\n", ".SS Options\n");
     page.extend_from_slice(text.replace(".SH EXTRA\n", ".PP\n").as_bytes());

@@ -1,4 +1,4 @@
-//! `status` and `show version`.
+//! The `status` and `show version` commands.
 
 use std::fmt::Write as _;
 
@@ -20,7 +20,7 @@ use crate::table::{Align, Table};
 pub(super) async fn status(mut client: Client, output: &Output) -> Done {
     let mut accountant = client.clone();
     let accounting = async {
-        // Programs ask for what they want to know.
+        // Machine-readable output omits accounting errors: scripts use `acct status` for them.
         let asks = !output.is_for_programs();
         if asks { accountant.acct_status(AcctStatusRequest {}).await.ok() } else { None }
     };
@@ -31,13 +31,13 @@ pub(super) async fn status(mut client: Client, output: &Output) -> Done {
     Ok(output.answer(&Answer::data(text, tree::status(&reply)))?)
 }
 
-/// Nodes whose accounting stands still, but for those that are missing in all.
+/// A line for each node that cannot write accounting rows, except nodes already listed as missing.
 fn unwritten(replicas: &[AcctReplica], missing: &[Missing]) -> String {
     let is_there = |replica: &&AcctReplica| missing.iter().all(|gone| gone.node != replica.node);
     let failing = replicas.iter().filter(|replica| !replica.error.is_empty()).filter(is_there);
     let line = |replica: &AcctReplica| {
         let (node, error) = (replica.node, plain(&replica.error));
-        format!("\nAccounting rows wait on n{node}: {error}: mtactl acct status\n")
+        format!("\nAccounting rows are waiting on n{node}: {error}: mtactl acct status\n")
     };
     failing.map(line).collect()
 }
@@ -54,7 +54,7 @@ fn render_version(reply: &VersionReply) -> Answer {
     )
 }
 
-/// The block that PowerMTA's operators know.
+/// Renders the status block in PowerMTA's layout.
 fn text(reply: &StatusReply) -> String {
     let mut text = format!(
         "Convoy v{} status on {} on {}\n\n",
@@ -101,7 +101,7 @@ pub(super) fn damage_text(files: &[DamagedFile]) -> String {
     if lines.is_empty() { lines } else { lines + "\n" }
 }
 
-/// A line per node, when the figures above are those of several.
+/// Renders a row per node, if the status block is a sum over several nodes.
 fn nodes_text(reply: &StatusReply) -> String {
     if reply.nodes.is_empty() && reply.missing.is_empty() {
         return String::new();
@@ -115,7 +115,8 @@ fn nodes_text(reply: &StatusReply) -> String {
         ("out/min", Align::Right),
         ("conn in", Align::Right),
         ("conn out", Align::Right),
-        // Connections made for other nodes, and by others: whoever has the source address.
+        // Tunnels to the owner of a source address: connections made for other nodes, and via other
+        // nodes.
         ("for", Align::Right),
         ("via", Align::Right),
         ("#rcpt", Align::Right),
@@ -228,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn the_block_looks_like_powermtas() {
+    fn the_status_block_has_powermtas_layout() {
         let expected = "
   Traffic    ------------inbound------------  ------------outbound-----------
                  rcpts      msgs      kbytes      rcpts      msgs      kbytes
@@ -252,14 +253,14 @@ mod tests {
     }
 
     #[test]
-    fn the_version_says_what_is_known_and_no_more() {
+    fn the_version_output_has_only_name_version_and_api() {
         let answer = render_version(&VersionReply { api: 1, version: "0.1.0".into() });
         assert_eq!(answer.text, "Convoy v0.1.0.\n");
         assert_eq!(answer.data, json!({"name": "Convoy", "version": "0.1.0", "api": 1}));
     }
 
     #[test]
-    fn nodes_of_a_cluster_have_a_line_each_and_those_that_are_missing_too() {
+    fn each_node_has_a_row_and_missing_nodes_are_listed() {
         let gone = Missing { node: 3, reason: "connection refused".into() };
         let reply = StatusReply { nodes: vec![reply()], missing: vec![gone], ..reply() };
         let expected = "\n\
@@ -295,26 +296,26 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_is_said_in_words() {
+    fn a_full_disk_is_given_as_the_reason_for_not_accepting() {
         let store = Some(Store { free_bytes: 0, refusing: "disk full".into() });
         let text = text(&StatusReply { store, ..reply() });
         assert!(text.ends_with("\nNo mail is accepted: disk full\n"), "{text}");
     }
 
     #[test]
-    fn accounting_that_stands_still_is_part_of_the_state() {
+    fn stalled_accounting_is_shown_in_the_status() {
         let replica =
             |node, error: &str| AcctReplica { node, error: error.into(), ..AcctReplica::default() };
         let replicas = [replica(1, ""), replica(2, "disk full"), replica(3, "it is down")];
         let gone = Missing { node: 3, reason: "connection refused".into() };
         assert_eq!(
             unwritten(&replicas, &[gone]),
-            "\nAccounting rows wait on n2: disk full: mtactl acct status\n"
+            "\nAccounting rows are waiting on n2: disk full: mtactl acct status\n"
         );
     }
 
     #[test]
-    fn scripts_find_powermtas_keys() {
+    fn json_output_has_powermtas_keys() {
         let answer = Answer::data(String::new(), tree::status(&reply()));
         let json: Value = serde_json::from_str(&machine(&answer)).unwrap();
         assert_eq!(json["status"], "success");
@@ -325,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_reply_of_another_version_is_shown_too() {
+    fn an_empty_reply_from_another_version_is_still_rendered() {
         assert!(text(&StatusReply::default()).contains("unknown"));
     }
 }

@@ -1,4 +1,4 @@
-//! `show tls`, `tls broken` and `tls forget`.
+//! The `show tls`, `tls broken` and `tls forget` commands.
 
 pub(crate) mod cert;
 pub(crate) mod sts;
@@ -32,7 +32,7 @@ pub(super) async fn run(mut client: Client, output: &Output, what: Tls) -> Done 
                 "missing": missing::data(&reply.missing),
             });
             let message = match reply.forgotten {
-                0 => "No such host is remembered.".to_owned(),
+                0 => "No such host is recorded as broken.".to_owned(),
                 count => format!("{} forgotten: TLS is tried again.", hosts(count)),
             };
             let answer = Answer { text: String::new(), data, message };
@@ -58,7 +58,8 @@ fn broken(reply: &BrokenTlsReply) -> Answer {
             time(host.at_ms),
             time(host.until_ms),
             if host.only_node == 0 { "all".to_owned() } else { format!("n{}", host.only_node) },
-            // Who wants proof is not helped by TLS without.
+            // Records are kept per policy, because unverified TLS is of no use to a policy that
+            // requires verification.
             if host.verifies { "may-verify" } else { "may" }.to_owned(),
             host.reason.clone(),
         ]);
@@ -167,7 +168,8 @@ fn table(
     table.text()
 }
 
-/// Encrypted sessions of all, in per cent with one decimal, rounded down: 100 means all.
+/// The percentage of sessions that were encrypted. It is rounded down to one decimal, so 100 means
+/// all.
 fn share(tally: &TlsTally) -> String {
     match permille(tally) {
         Some(permille) => format!("{}.{}%", permille / 10, permille % 10),
@@ -180,7 +182,7 @@ fn permille(tally: &TlsTally) -> Option<u64> {
     (tally.encrypted * 1000).checked_div(sessions)
 }
 
-/// A line for each list that is not empty.
+/// Renders a line for each non-empty breakdown and for each kind of failure.
 fn details(tally: &TlsTally) -> String {
     let mut text = String::new();
     let resumed = [TlsCount { name: "sessions".to_owned(), count: tally.resumed }];
@@ -306,7 +308,7 @@ missing: n3: gone
     }
 
     #[test]
-    fn scripts_get_every_count() {
+    fn json_output_has_every_counter() {
         let json: Value = serde_json::from_str(&machine(&lately(&reply(), false))).unwrap();
         let domain = &json["data"]["domain"][0];
         assert_eq!(domain["domain"], "yahoo.com");
@@ -319,7 +321,7 @@ missing: n3: gone
     }
 
     #[test]
-    fn broken_hosts_say_who_knows_them() {
+    fn broken_hosts_are_shown_with_the_nodes_that_know_them() {
         let host = |only_node| BrokenTlsHost {
             name: "mx1.example".to_owned(),
             address: "192.0.2.1:25".to_owned(),

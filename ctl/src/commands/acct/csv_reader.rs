@@ -1,5 +1,5 @@
-//! Rows of accounting files, read where `mtactl` runs. Columns are found by their names, so that files
-//! with any `record-fields` will do. One row at a time is in memory.
+//! A streaming CSV reader for accounting files on the machine where `mtactl` runs. Columns are
+//! looked up by name, so files with any `record-fields` work. Only one row is in memory at a time.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -14,7 +14,7 @@ use crate::cli::{Kind, Which};
 use crate::error::Error;
 use crate::moment::{Moment, second};
 
-/// Columns that commands look at.
+/// The columns that commands use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Column {
     Kind,
@@ -30,11 +30,11 @@ pub(crate) enum Column {
     Job,
     Queue,
     Tls,
-    /// Has the job in reports about a message.
+    /// The `X-job` header, which holds the job in FBL complaints and other reports about a message.
     JobHeader,
 }
 
-/// Their names in header lines, in the order of [`Column`].
+/// Column names as in header lines, in the order of [`Column`].
 const NAMES: [&str; 14] = [
     "type",
     "timeLogged",
@@ -53,13 +53,13 @@ const NAMES: [&str; 14] = [
 ];
 
 impl Column {
-    /// As in a header line.
+    /// The column's name in a header line.
     pub(crate) const fn name(self) -> &'static str {
         NAMES[self as usize]
     }
 }
 
-/// A header line, and where in it the columns are.
+/// A header line, and the position of each known column in it.
 struct Header {
     line: ByteRecord,
     places: [Option<usize>; NAMES.len()],
@@ -80,10 +80,10 @@ pub(crate) struct Row<'a> {
 }
 
 impl Row<'_> {
-    /// The value in a column; empty where the file has none.
+    /// The value in a column, or an empty string if the file lacks that column.
     pub(crate) fn get(&self, column: Column) -> Cow<'_, str> {
         let value = match self.value(column) {
-            // A complaint has no job of its own, but that of the message that it is about.
+            // A complaint has no `jobId`, so use the job of the message that it is about.
             b"" if column == Column::Job => self.value(Column::JobHeader),
             value => value,
         };
@@ -95,26 +95,27 @@ impl Row<'_> {
         place.and_then(|place| self.values.get(place)).unwrap_or_default()
     }
 
-    /// Has the file this column?
+    /// Whether the row's file has this column.
     pub(crate) fn has(&self, column: Column) -> bool {
         let has = |column: Column| self.header.places[column as usize].is_some();
         has(column) || column == Column::Job && has(Column::JobHeader)
     }
 
-    /// The header line of its file.
+    /// The header line of the row's file.
     pub(crate) const fn titles(&self) -> &ByteRecord {
         &self.header.line
     }
 }
 
-/// What was left out, so that nobody takes the answer for the whole.
+/// The files and rows that were skipped. They are reported so that a partial result is not mistaken
+/// for a complete one.
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
     files: Gap,
     rows: Gap,
 }
 
-/// How many, and where the first one is.
+/// The number of skipped items of one kind, and the location of the first.
 #[derive(Debug, Default)]
 struct Gap {
     count: u64,
@@ -131,7 +132,7 @@ impl Gap {
 }
 
 impl Gaps {
-    /// What to say of them, which fails the command; none when everything was read.
+    /// The error message with which the command fails, or `None` if nothing was skipped.
     pub(crate) fn fault(&self) -> Option<String> {
         let one = |gap: &Gap, what: &str| {
             (gap.count > 0).then(|| format!("{} {what}, the first: {}", gap.count, gap.first))
@@ -143,8 +144,8 @@ impl Gaps {
     }
 }
 
-/// Gives each row that is wanted to `take`, until that says `false`. A file that cannot be read does
-/// not keep the others from being read.
+/// Passes each matching row to `take` until it returns `false`. An unreadable file is skipped and
+/// the remaining files are still read.
 pub(crate) fn read(
     which: &Which,
     mut take: impl FnMut(&Row<'_>) -> Result<bool, Error>,
@@ -171,16 +172,17 @@ fn open(path: &Path) -> io::Result<Box<dyn Read>> {
     Ok(Box::new(File::open(path)?))
 }
 
-/// Why a file was not read to its end.
+/// Why a file was not read to the end.
 enum Stop {
-    /// It cannot be read, or is something else.
+    /// The file cannot be read, or is not an accounting file.
     File(String),
-    /// Who takes the rows has failed.
+    /// The row callback returned an error.
     Taker(Error),
 }
 
-/// Reads one file; tells whether more rows are wanted. Files that were put together have several header
-/// lines. `damaged` hears the line of each row that has not as many values as there are columns.
+/// Reads one file, and returns whether more rows are wanted. Concatenated files have several header
+/// lines. `damaged` is called with the line number of each row whose number of values differs from
+/// the header's.
 fn read_file(
     input: impl Read,
     which: &Which,
@@ -193,8 +195,8 @@ fn read_file(
         .from_reader(BufReader::new(input));
     let mut values = ByteRecord::new();
     let mut header: Option<Header> = None;
-    // The last row of a file that is being written may not be whole yet: only another one after it
-    // shows that it is damaged.
+    // The last row of a file that is being written may be incomplete, so a row counts as damaged
+    // only if another row follows it.
     let mut odd: Option<u64> = None;
     let mut behind = 0;
     while rows.read_byte_record(&mut values).map_err(|error| Stop::File(error.to_string()))? {
@@ -203,8 +205,8 @@ fn read_file(
         }
         if values.get(0) == Some(NAMES[0].as_bytes()) {
             if header.is_none() {
-                // Where lines end with CRLF, the reader leaves the LF to the next row, and counts it
-                // there.
+                // With CRLF line ends, the reader counts the LF as part of the next row, so its
+                // line numbers lag by one.
                 behind = u64::from(rows.position().line() == 1);
             }
             header = Some(Header::new(&values));
@@ -212,7 +214,7 @@ fn read_file(
         }
         let Some(header) = &header else {
             return Err(Stop::File(
-                "this is no accounting file: its first line does not begin with `type`".to_owned(),
+                "not an accounting file: the first line does not begin with `type`".to_owned(),
             ));
         };
         if values.len() != header.line.len() {
@@ -227,7 +229,7 @@ fn read_file(
     Ok(true)
 }
 
-/// Does a row fit all conditions?
+/// Whether a row matches all conditions of the filter.
 fn wants(which: &Which, row: &Row<'_>) -> bool {
     let fits = |pattern: &Option<String>, column| {
         pattern.as_ref().is_none_or(|pattern| matches(pattern, &row.get(column)))
@@ -251,8 +253,7 @@ fn in_time(which: &Which, logged: &str) -> bool {
     fits(&which.since, Ordering::Less) && fits(&which.until, Ordering::Greater)
 }
 
-/// How the time of a row stands to one that was given. Dates are written so that their order is that of
-/// their texts.
+/// Compares a row's time with a given one. Dates are compared as text, which their format allows.
 fn compare(logged: &str, given: &Moment) -> Option<Ordering> {
     match given {
         Moment::Second(given) => Some(second(logged)?.cmp(given)),
@@ -263,9 +264,10 @@ fn compare(logged: &str, given: &Moment) -> Option<Ordering> {
     }
 }
 
-/// A time as accounting files write it. Of seconds since 1970 (`iso-times no`) a date is made, in UTC.
+/// Returns a time from an accounting file as a date. A Unix timestamp (`iso-times no`) is converted
+/// to UTC.
 pub(crate) fn date(time: &str) -> Cow<'_, str> {
-    // A year alone is a date.
+    // A short number, such as a bare year, is a date and not a timestamp.
     let seconds = time.parse::<i64>().ok().filter(|_| time.len() > "20260131".len());
     let at = seconds.and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
     at.map_or(Cow::Borrowed(time), |at| at.strftime("%Y-%m-%d %H:%M:%S").to_string().into())
@@ -298,7 +300,7 @@ d,dan@gma";
     }
 
     #[test]
-    fn rows_are_chosen_by_what_their_columns_say() {
+    fn rows_are_filtered_by_column_values() {
         let given = |text: &str| Some(text.to_owned());
         let at = |text: &str| moment(text).ok();
         let none = Which::default;
@@ -307,12 +309,12 @@ d,dan@gma";
             (Which { kinds: vec![Kind::Bounce], ..none() }, &["bob@Yahoo.com"]),
             (Which { rcpt: given("*@yahoo.com"), ..none() }, &["ann@yahoo.com", "bob@Yahoo.com"]),
             (Which { answer: given("*spam*"), ..none() }, &["bob@Yahoo.com"]),
-            // The second header line has no such column.
+            // The second header line has no `vmta` column.
             (Which { vmta: given("v1"), ..none() }, &["ann@yahoo.com", "bob@Yahoo.com"]),
             (Which { since: at("2026-01-31"), ..none() }, &["bob@Yahoo.com", "cy@gmail.com"]),
             (Which { until: at("2026-01-31"), ..none() }, &["ann@yahoo.com", "bob@Yahoo.com"]),
             (Which { until: at("2026-01-30 23"), ..none() }, &["ann@yahoo.com"]),
-            // As of an age: 2026-01-31 00:00:00 in UTC.
+            // A timestamp, as produced from an age like `1h`: 2026-01-31 00:00:00 UTC.
             (Which { since: at("1769817600"), ..none() }, &["bob@Yahoo.com", "cy@gmail.com"]),
             (Which { until: at("1769817599"), ..none() }, &["ann@yahoo.com"]),
         ] {
@@ -334,7 +336,7 @@ d,dan@gma";
     }
 
     #[test]
-    fn times_in_seconds_are_compared_with_dates() {
+    fn unix_timestamps_are_compared_with_dates() {
         // 2026-01-10 12:00:00
         let noon = "1768046400";
         for (since, until, expected) in [
@@ -351,22 +353,22 @@ d,dan@gma";
     }
 
     #[test]
-    fn other_files_are_told() {
+    fn a_file_of_another_format_is_rejected() {
         let taker = &mut |_: &Row<'_>| Ok(true);
         let file = "{\"type\":\"d\"}\n".as_bytes();
         let stopped = read_file(file, &Which::default(), taker, &mut |_| {});
         assert!(
-            matches!(stopped, Err(Stop::File(reason)) if reason.contains("no accounting file"))
+            matches!(stopped, Err(Stop::File(reason)) if reason.contains("not an accounting file"))
         );
     }
 
     #[test]
-    fn damaged_rows_and_files_are_counted_with_the_place_of_the_first() {
+    fn damaged_rows_and_files_are_counted_with_the_first_location() {
         let name = |what: &str| format!("mtactl-records-{}-{what}", std::process::id());
         let [damaged, whole, gone] =
             ["damaged", "whole", "gone"].map(|what| std::env::temp_dir().join(name(what)));
         for end in ["\n", "\r\n"] {
-            // The last row is being written.
+            // The last row is still being written.
             let lines = ["type,rcpt", "d,a@b", "d", "\0\0", "b,c@d,e", "d"];
             std::fs::write(&damaged, lines.join(end)).unwrap();
             std::fs::write(&whole, ["type,rcpt", "d,g@h", ""].join(end)).unwrap();

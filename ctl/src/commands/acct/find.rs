@@ -1,4 +1,4 @@
-//! `acct find`: rows of accounting files.
+//! The `acct find` command, which searches accounting files for rows.
 
 use serde_json::{Map, Value, json};
 
@@ -9,14 +9,14 @@ use crate::error::Error;
 use crate::output::{Items, Output};
 use crate::table::{Align, Table};
 
-/// Rows that are shown to who does not say how many.
+/// Number of rows shown without `--maxitems`.
 const USUAL: u64 = 100;
-/// Rows that share the widths of one table.
+/// Rows per printed table. Column widths are computed separately for each table.
 const ROWS_PER_TABLE: usize = 1000;
-/// Bytes that are printed at once.
+/// Output is buffered until it reaches this many bytes.
 const CHUNK: usize = 64 * 1024;
 
-/// What a table shows of each row.
+/// The columns of the text table, with their headings.
 const SHOWN: [(&str, Column); 7] = [
     ("time", Column::Logged),
     ("type", Column::Kind),
@@ -56,11 +56,11 @@ pub(crate) fn find(output: &Output, options: &Find) -> Done {
     fault.map_or(Ok(()), |fault| Err(Error::Found(fault)))
 }
 
-/// Rows in the form that is wanted.
+/// Formats rows in the selected output format.
 enum Printer {
-    /// For people.
+    /// Text tables. Holds the rows of the table that is not yet printed.
     Tables(Vec<[String; SHOWN.len()]>),
-    /// For programs; the header line that was printed last.
+    /// CSV. Holds the header line that was printed last.
     Csv(csv::ByteRecord),
     Items(Items),
 }
@@ -74,7 +74,7 @@ impl Printer {
         }
     }
 
-    /// Adds a row; what can be printed by now is put into `text`.
+    /// Adds a row, and appends any output that is ready to `text`.
     fn add(&mut self, row: &Row<'_>, text: &mut String) -> Result<(), Error> {
         match self {
             Self::Tables(rows) => {
@@ -95,7 +95,7 @@ impl Printer {
         Ok(())
     }
 
-    /// What is left to print. A `fault` fails the command.
+    /// Returns the remaining output. With a `fault`, machine-readable output reports a failure.
     fn end(self, shown: u64, more: bool, fault: Option<&str>) -> String {
         match self {
             Self::Tables(rows) => {
@@ -117,7 +117,7 @@ fn table(rows: &[[String; SHOWN.len()]]) -> String {
     table.text()
 }
 
-/// A row as accounting files have it.
+/// Formats a row as a CSV line, as in accounting files.
 fn line(values: &csv::ByteRecord) -> Result<String, Error> {
     let failed = |error: &dyn std::fmt::Display| Error::Local(error.to_string());
     let mut writer =
@@ -127,7 +127,7 @@ fn line(values: &csv::ByteRecord) -> Result<String, Error> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// All columns by their names.
+/// Converts a row to a JSON object keyed by column name.
 fn data(row: &Row<'_>) -> Value {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let pairs = row.titles().iter().zip(row.values);
@@ -142,7 +142,7 @@ mod tests {
     use crate::commands::acct::csv_reader;
     use crate::output::Form;
 
-    /// What is printed of a file in a form.
+    /// Returns the output for an accounting file with the content `file`, in the given format.
     fn printed(form: Form, as_csv: bool, file: &str) -> String {
         let name = format!("mtactl-find-{}-{as_csv}-{form:?}", std::process::id());
         let path = std::env::temp_dir().join(name);
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_shown_in_each_form() {
+    fn rows_are_printed_in_each_output_format() {
         let file =
             "type,timeLogged,rcpt,dsnDiag\r\nb,2026-01-31,a@b.example,\"550 no, \"\"spam\"\"\"\r\n";
         assert_eq!(printed(Form::Text, true, file), file);

@@ -1,15 +1,19 @@
-//! What servers answer, without what differs from message to message. Pure.
+//! Normalization of SMTP replies: masks the parts that vary between messages, so that replies can
+//! be grouped. Performs no I/O.
 
 use std::net::IpAddr;
 
-/// Characters that are kept of an answer.
+/// Maximum number of characters kept of a reply.
 const LONGEST: usize = 200;
-/// A word of letters and digits that is so long is an id, or the name of one host of many.
+/// A word of letters and digits of at least this length is taken to be an id or the name of one of
+/// many hosts.
 const LONG_WORD: usize = 10;
-/// Codes of status and the like are shorter numbers.
+/// A number with at least this many digits is taken to be an id. Status codes and the like are
+/// shorter.
 const LONG_NUMBER: usize = 5;
 
-/// The gist of an answer about a recipient: answers that mean the same have one.
+/// Replaces addresses and ids in an SMTP reply about `rcpt` with `*`, so that equivalent replies
+/// become equal.
 pub(crate) fn gist(answer: &str, rcpt: &str) -> String {
     let mailbox = rcpt.rsplit_once('@').map_or(rcpt, |(mailbox, _)| mailbox);
     let mut gist = String::new();
@@ -25,12 +29,12 @@ pub(crate) fn gist(answer: &str, rcpt: &str) -> String {
     gist
 }
 
-/// May it be within an address or an id?
+/// Whether the character can be part of an address or an id.
 fn is_of_word(c: char) -> bool {
     c.is_alphanumeric() || "@.:-_+".contains(c)
 }
 
-/// Would the word be another one for the next message?
+/// Whether the word is likely to vary from message to message.
 fn differs(word: &str, mailbox: &str) -> bool {
     let has = |is: fn(&char) -> bool| word.chars().any(|c| is(&c));
     let is_number = !word.is_empty() && word.chars().all(|c| c.is_ascii_digit());
@@ -47,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_that_mean_the_same_become_one() {
+    fn addresses_and_ids_in_replies_are_masked() {
         for (answer, expected) in [
             ("smtp;250 2.0.0 OK: queued as 4X1Yz25kQSz9rxj", "250 2.0.0 OK: queued as *"),
             ("smtp;550 5.1.1 <ann@example.com>: User ann unknown", "550 5.1.1 <*>: User * unknown"),
@@ -70,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn long_answers_are_cut() {
+    fn long_replies_are_truncated() {
         assert_eq!(gist(&"ü ".repeat(LONGEST), "").chars().count(), LONGEST);
     }
 }

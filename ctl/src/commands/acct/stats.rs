@@ -1,4 +1,4 @@
-//! `acct stats`: what accounting files hold, added up by one column or several.
+//! The `acct stats` command, which aggregates accounting rows by one or more columns.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -15,24 +15,25 @@ use crate::moment::second;
 use crate::output::{Answer, Output};
 use crate::table::{Align, Table};
 
-/// Lines that are counted apart. What comes after so many is added up in one.
+/// Maximum number of distinct groups. Further ones are combined into one.
 const MOST: usize = 100_000;
-/// Its name.
+/// Name of the group that combines all groups beyond the maximum.
 const OTHERS: &str = "(others)";
-/// Stands between the names of a line that is counted by several columns. No text has it.
+/// Separates the values in the key of a group by several columns. It does not occur in any text.
 const SEPARATOR: &str = "\u{1f}";
 
-/// What was counted.
+/// The counters of one group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Tally {
     delivered: u64,
     bounced: u64,
-    /// Attempts that failed for now.
+    /// Attempts that failed temporarily.
     deferred: u64,
-    /// Bounces that came back by mail.
+    /// Asynchronous bounces, which came back by mail.
     later: u64,
     complaints: u64,
-    /// From reception to delivery, in all, and of how many that is known.
+    /// Total seconds from receipt to delivery, over the `timed` deliveries for which both times are
+    /// known.
     seconds: u64,
     timed: u64,
 }
@@ -65,41 +66,41 @@ impl Tally {
         self.timed += other.timed;
     }
 
-    /// Rows of all kinds that are shown.
+    /// Total number of rows counted.
     const fn rows(&self) -> u64 {
         self.delivered + self.bounced + self.deferred + self.later + self.complaints
     }
 }
 
-/// Seconds between two times of an accounting file.
+/// Seconds between two timestamps of an accounting file.
 fn waited(from: &str, to: &str) -> Option<u64> {
-    // Most mail is logged in the second in which it came.
+    // Fast path: most mail is logged in the same second in which it was received.
     if from == to && !from.is_empty() {
         return Some(0);
     }
     u64::try_from(second(to)?.checked_sub(second(from)?)?).ok()
 }
 
-/// Lines by their names.
+/// The counters of all groups, by key.
 struct Counted {
-    /// What they are counted by.
+    /// The columns to group by.
     by: Vec<By>,
     lines: HashMap<String, Tally>,
-    /// Of `by`, those whose column no file had so far.
+    /// The entries of `by` whose column has not appeared in any file so far.
     unnamed: Vec<By>,
 }
 
 impl Counted {
     fn new(by: &[By]) -> Self {
         let mut by = by.to_vec();
-        // Answers are long: they stand behind all others.
+        // SMTP replies are long, so their column comes last.
         by.sort_by_key(|by| *by == By::Answer);
         Self { unnamed: by.clone(), by, lines: HashMap::new() }
     }
 
     fn count(&mut self, row: &Row<'_>) {
         self.unnamed.retain(|by| !row.has(column(*by)));
-        // Of receptions, of queues and of notices there is nothing to tell.
+        // Receipt, queue and remote status records are not counted.
         if !matches!(&*row.get(Column::Kind), "d" | "b" | "t" | "rb" | "f") {
             return;
         }
@@ -120,7 +121,7 @@ impl Counted {
     }
 }
 
-/// The column that says what a row belongs to.
+/// The accounting column from which a grouping takes its key.
 const fn column(by: By) -> Column {
     match by {
         By::Domain => Column::Rcpt,
@@ -136,7 +137,7 @@ const fn column(by: By) -> Column {
     }
 }
 
-/// What a row belongs to.
+/// The row's key for one grouping.
 fn key<'a>(row: &'a Row<'_>, by: By) -> Cow<'a, str> {
     let value = row.get(column(by));
     match by {
@@ -228,7 +229,7 @@ fn render(counted: Counted, most: usize) -> Answer {
     Answer::data(text, data)
 }
 
-/// Headings of what is counted.
+/// Headings of the counter columns.
 const FIGURES: [&str; 8] = [
     "delivered",
     "bounced",
@@ -240,7 +241,7 @@ const FIGURES: [&str; 8] = [
     "secs",
 ];
 
-/// A row of the table: names stand before the figures, and answers behind them.
+/// Orders the cells of a table row: the keys, then the counters, and an SMTP reply last.
 fn around<T: Clone>(by: &[By], names: &[T], figures: &[T]) -> Vec<T> {
     let answers = by.iter().filter(|by| **by == By::Answer).count();
     let (before, behind) = names.split_at(names.len().saturating_sub(answers));
@@ -276,8 +277,8 @@ fn figures(tally: &Tally) -> [String; FIGURES.len()] {
     ]
 }
 
-/// A percentage that is finer than others: providers begin to refuse mail at 0.3 % of complaints. Empty
-/// where nothing was delivered.
+/// Formats a percentage with two decimals, because providers start to reject mail at a complaint
+/// rate of 0.3 %. Empty if `whole` is 0.
 fn hundredths(part: u64, whole: u64) -> String {
     let rate = (part * 10_000).checked_div(whole);
     rate.map(|rate| format!("{}.{:02}", rate / 100, rate % 100)).unwrap_or_default()
@@ -323,7 +324,7 @@ r,2026-01-31 10:00:00+0000,,d@gmail.com,,
     }
 
     #[test]
-    fn rows_are_added_up_by_domain() {
+    fn rows_are_grouped_by_domain() {
         let expected = "\
 domain     delivered  bounced  bounced %  deferred  later  complaints  complaints %  secs
 yahoo.com          2        1       33.3         0      0           1         50.00    15
@@ -338,7 +339,7 @@ total              2        1       33.3         1      0           1         50
     }
 
     #[test]
-    fn several_columns_count_together_and_answers_come_last() {
+    fn grouping_by_several_columns_puts_replies_last() {
         let expected = "\
 domain     delivered  bounced  bounced %  deferred  later  complaints  complaints %  secs  answer
 yahoo.com          2        0        0.0         0      0           0          0.00    15  250 ok
@@ -354,14 +355,14 @@ total              2        1       33.3         1      0           1         50
     }
 
     #[test]
-    fn a_few_complaints_of_many_messages_are_seen() {
+    fn small_complaint_rates_are_visible() {
         for (part, whole, expected) in [(3, 1000, "0.30"), (1, 3000, "0.03"), (2, 0, "")] {
             assert_eq!(hundredths(part, whole), expected);
         }
     }
 
     #[test]
-    fn other_columns_count_too_if_the_files_have_them() {
+    fn grouping_works_for_any_column_that_the_files_have() {
         let names = |by, test: &str| {
             let data = counted(&[by], test).unwrap().data;
             data["line"][0]["name"].as_str().unwrap().to_owned()
@@ -374,7 +375,7 @@ total              2        1       33.3         1      0           1         50
     }
 
     #[test]
-    fn a_time_in_seconds_belongs_to_its_day_and_hour() {
+    fn a_unix_timestamp_is_grouped_by_its_day_and_hour() {
         for (time, length, expected) in [
             ("2026-01-31 14:30:00+0100", 10, "2026-01-31"),
             ("1768046400", 10, "2026-01-10"),
@@ -386,7 +387,7 @@ total              2        1       33.3         1      0           1         50
     }
 
     #[test]
-    fn times_have_their_zones() {
+    fn time_differences_respect_time_zones() {
         for (from, to, expected) in [
             ("2026-01-31 10:00:00+0000", "2026-01-31 12:00:05+0200", Some(5)),
             ("1768046400", "1768046401", Some(1)),

@@ -1,4 +1,4 @@
-//! `audit`.
+//! The `audit` command, which checks that all accepted mail is accounted for.
 
 use std::time::Duration;
 
@@ -22,22 +22,27 @@ pub(crate) const EXAMPLES: &str = "Examples:
   mtactl audit --no-bodies --timeout 5m
   mtactl --json audit
 
-Every partition is read on all its replicas as it is after the same log entry, while mail flows.
-What must hold: accepted = delivered + bounced + deleted + queued; counters and rows agree;
-recipients wait in their queues exactly when they are open and not paused; all bodies are there;
-accounting rows made = acknowledged + waiting; replicas are equal. Exit code 1 when something
-does not add up, or while a node has a damaged file that is not repaired.
+All replicas of each partition are read at the same Raft log index, while mail keeps flowing. The
+audit checks that:
+  - accepted = delivered + bounced + deleted + queued
+  - the counters agree with the stored rows
+  - a recipient is in its queue exactly when it is unfinished and not paused
+  - all message bodies exist
+  - accounting rows made = acknowledged + waiting
+  - the replicas are identical
+
+The exit code is 1 if a check fails, or if a node has a damaged file that is not yet repaired.
 
 Possible duplicates are recipients that have ever had an attempt with an unknown result. They are
-counted from cluster level 2 on, and do not change the exit code.";
+counted from cluster level 2 on, and do not affect the exit code.";
 
 /// Options of `audit`.
 #[derive(Args, Debug)]
 pub(crate) struct Audit {
-    /// Do not read the bodies of messages
+    /// Do not read message bodies
     #[arg(long)]
     no_bodies: bool,
-    /// How long one partition may take
+    /// Timeout for each partition
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
     timeout: Duration,
 }
@@ -49,7 +54,7 @@ pub(crate) async fn audit(mut client: Client, output: &Output, options: Audit) -
         point: None,
     };
     let reply = client.audit(request).await?.into_inner();
-    // After the audit, which may itself come upon damage.
+    // Fetch the status after the audit, because the audit itself may detect damage.
     let status = client.status(StatusRequest {}).await?.into_inner();
     let unrepaired = status.damage.iter().filter(|file| file.repair != "repaired").count();
     let mut answer = Answer::data(text(&reply) + &damage_text(&status.damage), data(&reply));
@@ -60,9 +65,10 @@ pub(crate) async fn audit(mut client: Client, output: &Output, options: Audit) -
         }
         (0, true) => Ok(output.answer(&answer)?),
         (0, false) => Err(output.found(&answer, "Not all nodes were audited.")),
-        (n, true) => Err(output.found(&answer, &format!("{n} finding(s): it does not add up."))),
+        (n, true) => Err(output.found(&answer, &format!("{n} finding(s): the audit failed."))),
         (n, false) => {
-            let text = format!("{n} finding(s), and not all nodes answer: ask again when they do.");
+            let text = format!("{n} finding(s), and some nodes did not respond: run the audit again when they \
+                 are back.");
             Err(output.found(&answer, &text))
         }
     }
@@ -72,13 +78,14 @@ fn findings(reply: &AuditReply) -> u64 {
     reply.partitions.iter().map(|p| p.findings.len() as u64 + p.more_findings).sum()
 }
 
-/// Accepted − terminal − queued: not nought when mail has vanished, or came from nowhere.
+/// Accepted − delivered − bounced − deleted − queued. Non-zero if mail was lost or appeared without
+/// being accepted.
 fn difference(f: &AuditFigures) -> i128 {
     let sum = |parts: &[u64]| parts.iter().map(|n| i128::from(*n)).sum::<i128>();
     i128::from(f.accepted) - sum(&[f.delivered, f.bounced, f.deleted, f.queued_recipients])
 }
 
-/// Counters, with what was found of what is queued.
+/// Combines the partition's lifetime counters with the queue contents that the audit found.
 fn figures(p: &AuditedPartition) -> AuditFigures {
     let (counted, found) = (p.counted.unwrap_or_default(), p.found.unwrap_or_default());
     AuditFigures {
@@ -114,7 +121,7 @@ fn total(reply: &AuditReply) -> AuditFigures {
     sum
 }
 
-/// None where the cluster does not count them.
+/// The number of possible duplicates, or `None` if the cluster does not count them.
 fn possible_duplicates(reply: &AuditReply, figures: &AuditFigures) -> Option<u64> {
     reply.counts_duplicates.then_some(figures.possible_duplicates)
 }
@@ -247,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_add_up_in_a_table() {
+    fn partitions_are_totalled_in_a_table() {
         let expected = "\
 partition  accepted  delivered  bounced  deleted  queued  difference  unknown
 p0               10          6        1        0       3           0        0
@@ -264,7 +271,7 @@ Possible duplicates: not counted below cluster level 2
     }
 
     #[test]
-    fn possible_duplicates_are_summed_where_they_are_counted_and_are_no_finding() {
+    fn possible_duplicates_are_summed_when_counted_and_are_not_findings() {
         let mut reply = reply(&[]);
         assert_eq!(data(&reply)["possibleDuplicates"], Value::Null);
         reply.counts_duplicates = true;
@@ -277,7 +284,7 @@ Possible duplicates: not counted below cluster level 2
     }
 
     #[test]
-    fn findings_are_told_below() {
+    fn findings_are_listed_below_the_tables() {
         let reply = reply(&["a body is missing"]);
         assert!(text(&reply).ends_with("p0: a body is missing\n"), "{}", text(&reply));
         assert_eq!((findings(&reply), data(&reply)["findings"].as_u64()), (1, Some(1)));

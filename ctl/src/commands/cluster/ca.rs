@@ -1,5 +1,4 @@
-//! `cluster authority`: the authority that certificates come from, and putting another one in its
-//! place.
+//! The `cluster authority` command, which shows or rotates the cluster's CA.
 
 use clap::{Args, Subcommand};
 use convoy_proto::admin as proto;
@@ -17,13 +16,13 @@ pub(crate) const EXAMPLES: &str = "Examples:
   mtactl cluster authority replace
   mtactl cluster authority forget
 
-Nodes and operators prove who they are by certificates of the cluster's own authority. `replace`
-makes a new one, for instance when a disk of a node got into wrong hands: nodes learn to trust it,
-then take their certificates from it, within seconds and without a gap. The former one is trusted
-until `forget`; give operators elsewhere new credentials before that (mtactl cluster operator).
-Without --yes, `forget` is refused while some have only the old ones.";
+Nodes and operators authenticate with certificates issued by the cluster's own CA. `replace` creates
+a new CA, for example after a node's disk has been stolen. The nodes first trust the new CA and then
+get certificates from it, within seconds and without downtime. The previous CA stays trusted until
+`forget`; before that, issue new credentials to remote operators (mtactl cluster operator). While
+any operator has only old credentials, `forget` requires --yes.";
 
-/// What to do with the authority.
+/// Options of `cluster authority`.
 #[derive(Args, Debug)]
 pub(crate) struct Authority {
     #[command(subcommand)]
@@ -32,20 +31,20 @@ pub(crate) struct Authority {
 
 #[derive(Clone, Copy, Debug, Subcommand)]
 enum What {
-    /// Make a new authority and take all certificates of nodes from it
+    /// Create a new CA and reissue all node certificates from it
     #[command(after_help = "Examples:\n  mtactl cluster authority replace")]
     Replace,
-    /// Trust the former authority no more; credentials and tokens that came from it end
+    /// Stop trusting the previous CA; the credentials and join tokens it issued become invalid
     #[command(after_help = "Examples:\n  mtactl cluster authority forget\n  mtactl cluster \
                             authority forget --yes")]
     Forget {
-        /// Forget it although credentials of operators end with it
+        /// Proceed even if this invalidates the credentials of operators
         #[arg(long)]
         yes: bool,
     },
 }
 
-/// Does what the command line says.
+/// Runs a `cluster authority` command.
 pub(crate) async fn run(mut client: Client, output: &Output, what: Authority) -> Done {
     let step = match what.what {
         None => Step::Show,
@@ -64,8 +63,8 @@ pub(crate) async fn run(mut client: Client, output: &Output, what: Authority) ->
     Ok(output.answer(&Answer::data(text(&reply), data(&reply)))?)
 }
 
-const LOCKED_OUT: &str = "Nothing was done: these operators would be locked out. To forget it \
-                          nevertheless, add --yes.";
+const LOCKED_OUT: &str = "Nothing was done: these operators would be locked out. To forget the previous CA anyway, \
+     add --yes.";
 
 async fn ask(client: &mut Client, step: Step) -> Result<proto::ClusterAuthorityReply, Error> {
     let request = proto::ClusterAuthorityRequest { step: step.into() };
@@ -80,27 +79,27 @@ fn text(reply: &proto::ClusterAuthorityReply) -> String {
     let waits = nodes(reply).join(" ");
     if reply.next_since_ms != 0 {
         let made = time(reply.next_since_ms);
-        let next = format!("A new authority was made {made}. It is used when all nodes trust it");
+        let next = format!("A new CA was created {made}. It takes effect when all nodes trust it");
         return match waits.as_str() {
             "" => format!("{next}, in a moment.\n"),
-            waits => format!("{next}; not yet: {waits}. Start them, or remove them.\n"),
+            waits => format!("{next}; waiting for: {waits}. Start or remove these nodes.\n"),
         };
     }
     if reply.former_since_ms == 0 {
-        return "One authority: all certificates come from it.\n".to_owned();
+        return "The cluster has one CA, which issued all certificates.\n".to_owned();
     }
     let since = time(reply.former_since_ms);
     let mut text =
-        format!("The authority was replaced {since}. The former one is still trusted.\n");
+        format!("The CA was replaced {since}. The previous CA is still trusted.\n");
     if waits.is_empty() {
-        text += "All nodes have new certificates: `mtactl cluster authority forget` ends it.\n";
+        text += "All nodes have new certificates: run `mtactl cluster authority forget` to finish.\n";
     } else {
-        text += &format!("Without a new certificate yet: {waits}.\n");
+        text += &format!("Nodes without a new certificate yet: {waits}.\n");
     }
     if !reply.operators.is_empty() {
         let names: Vec<String> = reply.operators.iter().map(|name| plain(name)).collect();
         let names = names.join(", ");
-        text += &format!("Credentials that end with it (mtactl cluster operator): {names}.\n");
+        text += &format!("Credentials that depend on the previous CA (mtactl cluster operator): {names}.\n");
     }
     text
 }
@@ -121,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_stage_says_what_comes_next() {
+    fn each_rotation_stage_names_the_next_step() {
         let reply = |next, former, waits: &[u64]| proto::ClusterAuthorityReply {
             next_since_ms: next,
             former_since_ms: former,
@@ -129,9 +128,9 @@ mod tests {
             operators: vec!["anna".to_owned()],
             ..Default::default()
         };
-        assert!(text(&reply(0, 0, &[])).starts_with("One authority"));
-        assert!(text(&reply(5, 0, &[3])).contains("not yet: n3"));
-        assert!(text(&reply(0, 5, &[2])).contains("Without a new certificate yet: n2"));
+        assert!(text(&reply(0, 0, &[])).starts_with("The cluster has one CA"));
+        assert!(text(&reply(5, 0, &[3])).contains("waiting for: n3"));
+        assert!(text(&reply(0, 5, &[2])).contains("Nodes without a new certificate yet: n2"));
         let done = text(&reply(0, 5, &[]));
         assert!(done.contains("authority forget") && done.contains("anna"), "{done}");
     }

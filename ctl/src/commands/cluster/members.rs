@@ -1,4 +1,4 @@
-//! `cluster status`, and the commands that change members and leaders.
+//! The `cluster status` command, and the commands that change membership and leadership.
 
 mod replicas;
 mod zones;
@@ -27,81 +27,81 @@ const STATUS_EXAMPLES: &str = "Examples:
   mtactl cluster status
   mtactl --json cluster status
 
-`Can lose` names the nodes and zones that may go at this moment, disks and all, without mail being
-lost or waiting: every group keeps a majority of in-sync voters without them.";
+`Can lose` lists the nodes and zones that could fail right now, disks included, without any mail
+being lost or delayed: without them, every Raft group still has a majority of in-sync voters.";
 
 const DRAIN_EXAMPLES: &str = "Examples:
   mtactl cluster drain n2 && ssh mx2 systemctl stop mtad
 
-The node leads nothing and takes no mail any more, but keeps its replicas. The command waits until
-it is so, and until the others can do without the node. It fails when they cannot, and when the node
-does not answer: then it may go on as before. `undrain` takes it back.";
+A drained node leads no Raft group and accepts no mail, but keeps its replicas. The command waits
+until the node is drained and the cluster can run without it. It fails if the cluster cannot, or if
+the node does not respond, in which case the node may carry on as before. `undrain` reverses it.";
 
 const REMOVE_EXAMPLES: &str = "Examples:
   mtactl cluster remove n4
   mtactl cluster remove n4 --yes
 
-The replicas of the node move to the others; when the last one has, it is forgotten. Without --yes,
-a removal is refused when mail could be lost by it.";
+The node's replicas move to the other nodes, and then it is dropped from the membership. A removal
+that could lose mail requires --yes.";
 
 const REPLACE_EXAMPLES: &str = "Examples:
   mtactl cluster replace n2
   mtactl cluster replace n2 --ttl 2h
 
-For a node whose disk is gone: the new one joins under a number of its own with the token that is
-printed, takes over the replicas of the old one, and the old one is forgotten.";
+Use this when a node's disk is lost. The new node joins with the printed token, gets a new node id
+and takes over the old node's replicas. The old node is then dropped from the membership.";
 
 const TRANSFER_EXAMPLES: &str = "Examples:
   mtactl cluster transfer p3 n2
   mtactl cluster transfer meta n1";
 
-/// Members and leaders.
+/// The `cluster` subcommands for membership and leadership.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Members {
-    /// Show members, groups, leaders, lag, and which nodes could be lost
+    /// Show members, Raft groups, leaders, lag, and which nodes the cluster can afford to lose
     #[command(after_help = STATUS_EXAMPLES)]
     Status,
-    /// Let a node hand over what it leads and take no mail
+    /// Make a node transfer all its leadership and stop accepting mail
     #[command(after_help = DRAIN_EXAMPLES)]
     Drain {
-        /// Which node: n2
+        /// Node to drain: n2
         #[arg(value_parser = parse_node)]
         node: u64,
-        /// How long to wait in all
+        /// Total time to wait
         #[arg(long, value_name = "TIME", default_value = "2m", value_parser = parse_duration)]
         timeout: Duration,
     },
-    /// Let a drained node work again
+    /// Return a drained node to service
     #[command(after_help = "Examples:\n  mtactl cluster undrain n2")]
     Undrain {
-        /// Which node: n2
+        /// Node to return to service: n2
         #[arg(value_parser = parse_node)]
         node: u64,
     },
-    /// Move the replicas of a node to the others and forget it
+    /// Move a node's replicas to the other nodes and remove it from the cluster
     #[command(after_help = REMOVE_EXAMPLES)]
     Remove {
-        /// Which node: n4
+        /// Node to remove: n4
         #[arg(value_parser = parse_node)]
         node: u64,
-        /// Remove it although mail may be lost by it
+        /// Remove the node even if mail may be lost
         #[arg(long)]
         yes: bool,
     },
-    /// Print a token for a new node in the place of a lost one
+    /// Print a join token for a new node that replaces a lost one
     #[command(after_help = REPLACE_EXAMPLES)]
     Replace {
-        /// The node that is lost: n2
+        /// The lost node: n2
         #[arg(value_parser = parse_node)]
         node: u64,
-        /// How long the token is good
+        /// How long the token is valid
         #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
         ttl: Duration,
     },
-    /// Let another node lead a group
+    /// Transfer the leadership of a Raft group to another node
     #[command(after_help = TRANSFER_EXAMPLES)]
     Transfer {
-        /// Which group: p3, meta, accounting
+        /// Raft group: p3, meta, accounting
         group: String,
         /// The new leader: n2
         #[arg(value_parser = parse_node)]
@@ -113,22 +113,22 @@ pub(crate) enum Members {
         /// The number of replicas of each message: 3 or 5
         factor: Option<u32>,
     },
-    /// Show which formats the members read; finish an upgrade
+    /// Show the format versions (levels) that the members can read, or finish an upgrade
     #[command(after_help = upgrade::EXAMPLES)]
     Upgrade {
-        /// Let the cluster write the newest format, for good
+        /// Switch the cluster to writing the newest format; this cannot be undone
         #[arg(long)]
         finish: bool,
-        /// Only say whether the upgrade can be finished
+        /// Only check whether the upgrade can be finished
         #[arg(long, requires = "finish")]
         dry_run: bool,
     },
-    /// Let every group be led by the node that it is meant for
+    /// Move each Raft group's leadership to its preferred node
     #[command(after_help = "Examples:\n  mtactl cluster balance")]
     Balance,
 }
 
-/// Does what the command line says.
+/// Runs a membership or leadership command.
 pub(crate) async fn run(mut client: Client, output: &Output, what: Members) -> Done {
     match what {
         Members::Status => {
@@ -156,14 +156,14 @@ pub(crate) async fn run(mut client: Client, output: &Output, what: Members) -> D
             let answer = Answer {
                 text: String::new(),
                 data: json!({"moved": reply.moved, "missing": missing::data(&reply.missing)}),
-                message: format!("{} group(s) have another leader now.", reply.moved),
+                message: format!("{} group(s) have a new leader.", reply.moved),
             };
             missing::told(output, answer, &reply.missing)
         }
     }
 }
 
-/// `cluster status` as it comes.
+/// Fetches the cluster status from the node.
 pub(crate) async fn ask(client: &mut Client) -> Result<ClusterStatusReply, Error> {
     Ok(client.cluster_status(proto::ClusterStatusRequest {}).await?.into_inner())
 }
@@ -178,18 +178,18 @@ async fn stand(
     Ok(client.set_standing(request).await?.into_inner().objections)
 }
 
-/// Between looks at what a node still leads.
+/// Interval between polls of the groups that a draining node still leads.
 const LOOK: Duration = Duration::from_millis(250);
-/// A node that does not answer for so long is not waited for.
+/// `cluster drain` gives up on a node that has not responded for this long.
 const SILENCE: Duration = Duration::from_secs(10);
 
-/// What is known of a node that is to hand over.
+/// The state of a node that is being drained.
 #[derive(Debug, PartialEq, Eq)]
 enum Draining<'a> {
-    /// It says that it leads these groups.
+    /// The node responds, and still leads these groups.
     Leads(Vec<&'a str>),
-    /// It does not answer, for this reason: it may be down, or lead and take mail where only its
-    /// clients reach it.
+    /// The node does not respond, for this reason. It may be down, or it may be partitioned from
+    /// the cluster and still lead groups and accept mail from clients.
     Silent(&'a str),
 }
 
@@ -203,15 +203,15 @@ impl<'a> Draining<'a> {
         Self::Leads(led.map(|group| group.name.as_str()).collect())
     }
 
-    /// Why the command has failed when nobody waits any longer.
+    /// The error message for a drain that has timed out in this state.
     fn fault(&self, node: u64) -> String {
         match self {
             Self::Leads(groups) => {
                 format!("n{node} still leads {}: see cluster status.", groups.join(" "))
             }
             Self::Silent(reason) => format!(
-                "n{node} does not answer: {}. If it runs, it may still take mail and lead, until \
-                 it hears that it is to drain.",
+                "n{node} does not answer: {}. If it is running, it may keep accepting mail and \
+                 leading groups until it learns of the drain.",
                 plain(reason)
             ),
         }
@@ -229,9 +229,10 @@ impl<'a> Draining<'a> {
 
 fn undrained(now: &Draining<'_>, node: u64) -> String {
     match now {
-        Draining::Leads(_) => format!("n{node} takes mail and leads again."),
+        Draining::Leads(_) => format!("n{node} accepts mail and leads groups again."),
         Draining::Silent(reason) => format!(
-            "n{node} takes mail and leads again when it is back: it does not answer ({}).",
+            "n{node} will accept mail and lead groups again when it is back: it does not answer \
+             ({}).",
             plain(reason)
         ),
     }
@@ -240,7 +241,7 @@ fn undrained(now: &Draining<'_>, node: u64) -> String {
 async fn drain(mut client: Client, output: &Output, node: u64, most: Duration) -> Done {
     let patience = Patience::new(most);
     if ask(&mut client).await?.members.is_empty() {
-        let said = "whether a node is drained, all nodes say together: leave out --local";
+        let said = "checking that a node is drained needs the status of all nodes: leave out --local";
         return Err(Error::Local(said.to_owned()));
     }
     stand(&mut client, node, MemberStanding::MemberDraining, false).await?;
@@ -262,7 +263,7 @@ async fn drain(mut client: Client, output: &Output, node: u64, most: Duration) -
         }
         let data = draining.data(node);
         if is_drained {
-            let message = format!("n{node} is drained: it leads nothing and takes no mail.");
+            let message = format!("n{node} is drained: it leads no group and accepts no mail.");
             let answer = Answer { text: String::new(), data, message };
             return safe_to_stop::told(&mut client, output, answer, Some(node), patience).await;
         }
@@ -278,19 +279,19 @@ async fn remove(mut client: Client, output: &Output, node: u64, yes: bool) -> Do
     let objections = stand(&mut client, node, MemberStanding::MemberRemoving, yes).await?;
     if objections.is_empty() {
         return Ok(output.answer(&Answer::message(format!(
-            "The replicas of n{node} move to the other nodes; then it is forgotten: see cluster \
-             status."
+            "The replicas of n{node} are moving to the other nodes; then it is removed: see \
+             cluster status."
         )))?);
     }
     let text: String = objections.iter().map(|o| format!("{}\n", plain(o))).collect();
     let answer = Answer::data(text, json!({"node": node, "objections": objections}));
-    Err(output.found(&answer, "Nothing was done. To remove it nevertheless, add --yes."))
+    Err(output.found(&answer, "Nothing was done. To remove the node anyway, add --yes."))
 }
 
 fn text(reply: &ClusterStatusReply) -> String {
-    // One node alone tells its own groups only, for others to put together.
+    // With `--local`, a node reports only its own groups, as input for another node to merge.
     if reply.members.is_empty() {
-        return "The cluster is what all nodes say: leave out --local.\n".to_owned();
+        return "The cluster status needs replies from all nodes: leave out --local.\n".to_owned();
     }
     let name = match reply.cluster.as_str() {
         "" => "No cluster: this node is alone".to_owned(),
@@ -313,7 +314,8 @@ fn text(reply: &ClusterStatusReply) -> String {
     )
 }
 
-/// What to do about members that are down, as long as the others can let a new one in.
+/// Advice for each member that is down. Given only while the meta group has a leader, which is
+/// needed to admit a replacement.
 fn next_step(reply: &ClusterStatusReply) -> String {
     let is_led = reply.groups.iter().any(|group| group.name == "meta" && group.leader != 0);
     let is_down = |member: &&ClusterMember| {
@@ -329,13 +331,14 @@ fn next_step(reply: &ClusterStatusReply) -> String {
     down.map(step).collect()
 }
 
-/// A node that has left hears of it from the others alone.
+/// A hint for when the connected node is being removed: only the other nodes can confirm the
+/// removal.
 fn removed(reply: &ClusterStatusReply) -> String {
     let me = reply.members.iter().find(|member| member.node == reply.me);
     match me.map(ClusterMember::standing) {
         Some(MemberStanding::MemberRemoving) => format!(
-            "n{}, which was asked, is being removed. Once the others say that it was, stop it and \
-             empty its spool.\n",
+            "n{}, the connected node, is being removed. Once the other nodes report it as \
+             removed, stop it and empty its spool.\n",
             reply.me
         ),
         _ => String::new(),
@@ -346,7 +349,7 @@ fn names(nodes: &[u64]) -> String {
     nodes.iter().map(|node| format!("n{node}")).collect::<Vec<_>>().join(" ")
 }
 
-/// What may be lost at this moment.
+/// The `Can lose` line: which nodes could fail right now without the loss of a quorum.
 fn survival(reply: &ClusterStatusReply) -> String {
     let reachable: Vec<u64> =
         reply.members.iter().filter(|m| m.reachable).map(|m| m.node).collect();
@@ -363,7 +366,7 @@ fn survival(reply: &ClusterStatusReply) -> String {
 fn standing(member: &ClusterMember) -> &'static str {
     match member.standing() {
         MemberStanding::Unspecified => "unknown",
-        // On its own account, until it starts again.
+        // The node drained itself, which lasts until it restarts.
         MemberStanding::MemberActive if member.leaving && member.reachable => "leaving",
         MemberStanding::MemberActive if member.leaving => "stopped",
         MemberStanding::MemberActive => "active",
@@ -407,7 +410,7 @@ fn members(reply: &ClusterStatusReply) -> String {
             m.replicas.to_string(),
             config,
             m.egress_addresses.len().to_string(),
-            // Why not is said below.
+            // The reason why a node is unreachable is printed below the tables.
             if m.reachable { "yes" } else { "no" }.to_owned(),
         ];
         table.cells(&Vec::from_iter(cells.into_iter().chain(has_zones.then(|| m.zone.clone()))));

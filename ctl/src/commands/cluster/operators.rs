@@ -1,4 +1,4 @@
-//! `cluster operator`: credentials of operators elsewhere.
+//! The `cluster operator` commands, which issue, list and revoke certificates for remote operators.
 
 use std::time::Duration;
 
@@ -20,32 +20,32 @@ pub(crate) const EXAMPLES: &str = "Examples:
   mtactl cluster operator list
   mtactl cluster operator revoke anna
 
-What is printed holds a private key: keep the file to yourself (chmod 600). Then, elsewhere:
+The output contains a private key: keep the file secret (chmod 600). Then, on another machine:
   mtactl --node mx1.example.com:2526 --credentials anna.pem status";
 
-/// What to do with credentials.
+/// Options of `cluster operator`.
 #[derive(Args, Debug)]
 #[command(subcommand_negates_reqs = true, args_conflicts_with_subcommands = true)]
 pub(crate) struct Operator {
     #[command(subcommand)]
     what: Option<What>,
-    /// Who they are for
+    /// Name of the operator
     #[arg(required = true)]
     name: Option<String>,
-    /// What they allow
+    /// Role, which determines the permitted commands
     #[arg(long, required = true)]
     role: Option<Role>,
-    /// How long they are good
+    /// How long the credentials are valid
     #[arg(long, value_name = "TIME", default_value = "90d", value_parser = parse_duration)]
     ttl: Duration,
 }
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Show credentials that were made and have not expired
+    /// List issued credentials that have not expired
     #[command(after_help = "Examples:\n  mtactl cluster operator list")]
     List,
-    /// Take credentials back, at once and on all nodes
+    /// Revoke credentials immediately on all nodes
     #[command(after_help = "Examples:\n  mtactl cluster operator revoke anna\n  mtactl cluster \
                             operator revoke --serial 3fa2…")]
     #[group(required = true, multiple = false)]
@@ -55,21 +55,21 @@ enum What {
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
 struct Revoke {
-    /// All credentials of this operator
+    /// Revoke all credentials of this operator
     name: Option<String>,
-    /// One of them, as `list` shows it
+    /// Revoke only the credentials with this serial number, as shown by `list`
     #[arg(long, value_name = "HEX")]
     serial: Option<String>,
 }
 
-/// What an operator may do.
+/// An operator's role, which determines the permitted commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Role {
-    /// Look at everything
+    /// Read-only access
     Monitor,
-    /// Also change queues, jobs and messages, reload and rotate
+    /// Read access, and change queues, jobs and messages, reload and rotate
     Operator,
-    /// Everything
+    /// Full access
     Admin,
 }
 
@@ -83,7 +83,7 @@ impl From<Role> for proto::Role {
     }
 }
 
-/// Does what the command line says.
+/// Runs a `cluster operator` command.
 pub(crate) async fn run(client: Client, output: &Output, what: Operator) -> Done {
     match what {
         Operator { what: Some(What::List), .. } => list(client, output).await,
@@ -91,8 +91,8 @@ pub(crate) async fn run(client: Client, output: &Output, what: Operator) -> Done
         Operator { what: None, name: Some(name), role: Some(role), ttl } => {
             make(client, output, name, role, ttl).await
         }
-        // The command line asks for both.
-        Operator { what: None, .. } => Err(Error::Local("say who, and --role".to_owned())),
+        // Unreachable in practice: clap requires both the name and the role.
+        Operator { what: None, .. } => Err(Error::Local("an operator name and --role are required".to_owned())),
     }
 }
 
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn credentials_that_were_taken_back_say_so() {
+    fn revoked_credentials_are_marked_in_the_list() {
         let pass = |name: &str, revoked_ms| proto::OperatorPass {
             serial: "3fa2".into(),
             name: name.into(),

@@ -1,4 +1,4 @@
-//! Whether the others can do without a node that has been drained.
+//! Safe-to-stop check: waits until the cluster keeps its quorums without a drained node.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -11,12 +11,12 @@ use crate::client::Client;
 use crate::commands::Done;
 use crate::output::{Answer, Output};
 
-/// Between looks.
+/// Interval between polls of the cluster status.
 const LOOK: Duration = Duration::from_millis(250);
-/// Where nobody catches up, nodes that do not answer are waited for as long.
+/// How long to wait for unreachable nodes when no node is catching up.
 const SILENCE: Duration = Duration::from_secs(10);
 
-/// How long a command may wait in all, whatever it waits for one after the other.
+/// An overall timeout for a command, shared by all its consecutive waits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Patience {
     since: Instant,
@@ -24,7 +24,7 @@ pub(crate) struct Patience {
 }
 
 impl Patience {
-    /// It begins now.
+    /// Starts the timeout now.
     pub(crate) fn new(most: Duration) -> Self {
         Self { since: Instant::now(), most }
     }
@@ -34,14 +34,14 @@ impl Patience {
     }
 }
 
-/// What the others would do if the node were stopped.
+/// What would happen to the cluster if the node were stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Others {
-    /// Go on.
+    /// The cluster keeps working.
     Work,
-    /// Wait until one of them has caught up.
+    /// The cluster stalls until another node has caught up.
     CatchUp,
-    /// Wait until the node is back.
+    /// The cluster stalls until the stopped node is back.
     Stand,
 }
 
@@ -51,7 +51,7 @@ impl Others {
         if is_alone || reply.can_lose.contains(&node) {
             return Self::Work;
         }
-        // Others take the replicas of one that is being removed.
+        // Ignore members that are being removed: other nodes take over their replicas.
         let stays = |member: &&ClusterMember| member.standing() != MemberStanding::MemberRemoving;
         let staying = || reply.members.iter().filter(stays);
         if staying().count() > 2 && staying().all(|member| member.reachable) {
@@ -62,8 +62,8 @@ impl Others {
     }
 }
 
-/// Answers that a node is drained as soon as it may be stopped, and fails where it may not. Without a
-/// number it is the node that is asked.
+/// Prints `answer` as soon as the drained node can safely be stopped, or fails after a timeout. If
+/// `node` is `None`, it is the connected node.
 pub(crate) async fn told(
     client: &mut Client,
     output: &Output,
@@ -82,14 +82,14 @@ pub(crate) async fn told(
         }
         if patience.is_over(now) || now >= hopeful + SILENCE {
             let fault = format!(
-                "n{node} is drained, but do not stop it yet: too few of the others are there and \
-                 up to date, and mail would wait until it is back. See mtactl cluster status; \
-                 mtactl cluster undrain n{node} lets it work again."
+                "n{node} is drained, but do not stop it yet: too few other nodes are reachable \
+                 and up to date, so mail would wait until it is back. See mtactl cluster status; \
+                 mtactl cluster undrain n{node} returns it to service."
             );
             return Err(output.found(&Answer::data(String::new(), answer.data), &fault));
         }
         if std::mem::take(&mut watched) {
-            let waiting = "waiting until the others can do without it";
+            let waiting = "waiting until it is safe to stop";
             let _closed = writeln!(io::stderr(), "n{node} is drained; {waiting}");
         }
         tokio::time::sleep(LOOK).await;
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_waited_for_first_takes_from_the_time_of_what_comes_next() {
+    fn the_deadline_is_measured_from_its_creation() {
         let patience = Patience::new(Duration::from_secs(120));
         let after = |seconds| patience.since + Duration::from_secs(seconds);
         assert_eq!(
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_may_be_stopped_when_the_others_go_on() {
+    fn a_node_may_be_stopped_if_the_cluster_keeps_working() {
         let reply = |reachable: &[bool], can_lose| {
             let member = |reachable: &bool| ClusterMember {
                 reachable: *reachable,

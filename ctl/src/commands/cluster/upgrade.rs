@@ -1,4 +1,4 @@
-//! `cluster upgrade`: what the members run, and the last step of an upgrade.
+//! The `cluster upgrade` command, which shows the members' versions and finishes a rolling upgrade.
 
 use convoy_proto::admin as proto;
 use convoy_proto::admin::{ClusterStatusReply, ClusterUpgradeReply, UpgradeMember};
@@ -15,13 +15,14 @@ pub(crate) const EXAMPLES: &str = "Examples:
   mtactl cluster upgrade --finish --dry-run
   mtactl --json cluster upgrade --finish
 
-A node reads a range of formats of what is stored and sent, and the cluster writes one of them, its
-level. New programs go on writing the old format until the upgrade is finished: up to then every
-node may go back to its old program. --finish raises the level to the newest format that any member
-reads, when all of them read it; programs that do not cannot come back after that. It is refused
-while a member is too old or not reached.";
+Each node can read a range of storage and network formats. The cluster writes one of them, called
+its level. Upgraded nodes keep writing the old format until the upgrade is finished; until then,
+any node can be downgraded again. --finish raises the level to the newest format that any member
+reads, provided that all members read it. After that, versions that cannot read this format cannot
+rejoin. --finish fails while a member is too old or unreachable.";
 
-/// Shows what the members run; with `finish`, raises the level.
+/// Shows the members' versions and formats. With `finish`, raises the cluster's level (its format
+/// version).
 pub(crate) async fn run(mut client: Client, output: &Output, finish: bool, dry_run: bool) -> Done {
     let request = proto::ClusterUpgradeRequest { finish, dry_run };
     let reply = client.cluster_upgrade(request).await?.into_inner();
@@ -43,20 +44,21 @@ fn done(reply: &ClusterUpgradeReply, dry_run: bool) -> String {
     let ClusterUpgradeReply { level, target, .. } = reply;
     match (reply.raised, target > level) {
         (true, _) => format!(
-            "The level is {level} now. Programs that do not read format {level} cannot come back."
+            "The level is {level} now. Versions that cannot read format {level} can no longer \
+             rejoin."
         ),
         (false, true) if dry_run => {
             format!("The level would be raised from {level} to {target}. Nothing was done.")
         }
-        (false, _) => format!("Nothing to do: the level is {level}, the newest that is known."),
+        (false, _) => format!("Nothing to do: the level is {level}, the newest that any member supports."),
     }
 }
 
-/// How far the upgrade is.
+/// Summarises the progress of the upgrade and the next step.
 fn verdict(reply: &ClusterUpgradeReply) -> String {
     let ClusterUpgradeReply { level, target, .. } = reply;
     if target <= level {
-        return format!("Level: {level}, the newest that the programs know.");
+        return format!("Level: {level}, the newest that any member supports.");
     }
     if reply.objections.is_empty() {
         return format!(
@@ -113,7 +115,7 @@ fn data(reply: &ClusterUpgradeReply) -> Value {
     })
 }
 
-/// The line of `cluster status` about the level.
+/// The line of `cluster status` that shows the level and any upgrade in progress.
 pub(crate) fn line(status: &ClusterStatusReply) -> String {
     let level = status.level.max(1);
     let newest = status.members.iter().map(|member| member.level).max().unwrap_or(level);
@@ -126,7 +128,7 @@ pub(crate) fn line(status: &ClusterStatusReply) -> String {
         return format!("Level: {level}; all members read {newest}: see mtactl cluster upgrade");
     }
     let behind = behind.join(" ");
-    format!("Level: {level}; an upgrade to {newest} is under way, not yet on {behind}")
+    format!("Level: {level}; an upgrade to {newest} is in progress, not yet on {behind}")
 }
 
 #[cfg(test)]

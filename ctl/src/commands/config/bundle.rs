@@ -1,5 +1,6 @@
-//! A configuration with all that it includes, read where `mtactl` runs. What it includes the node
-//! says, which alone knows the language.
+//! Configuration bundling: reads a file and all its includes on the machine where `mtactl` runs.
+//! Only the node can parse the configuration language, so it reports which included files are
+//! needed.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -8,10 +9,10 @@ use convoy_proto::admin::{ConfigBundle, ConfigFile};
 
 use crate::error::Error;
 
-/// All files together may not be larger, in bytes.
+/// Maximum total size of all files, in bytes.
 pub(crate) const LARGEST: u64 = 2 * 1024 * 1024;
 
-/// The files gathered so far.
+/// Collects the files of a configuration bundle.
 pub(crate) struct Gathered {
     /// Directory of the main file.
     root: PathBuf,
@@ -20,7 +21,7 @@ pub(crate) struct Gathered {
 }
 
 impl Gathered {
-    /// Begins with the main file; `-` is standard input.
+    /// Starts a bundle with the main file; `-` is standard input.
     pub(crate) fn begin(file: &Path) -> Result<Self, Error> {
         let root = match file.parent() {
             Some(parent) if parent != Path::new("") => parent.to_owned(),
@@ -36,13 +37,13 @@ impl Gathered {
         Ok(gathered)
     }
 
-    /// What there is so far.
+    /// Returns the bundle collected so far.
     pub(crate) fn bundle(&self) -> ConfigBundle {
         self.bundle.clone()
     }
 
-    /// Adds what the node named as missing. What is not there either is left to the node to
-    /// report, which knows the line that names it.
+    /// Adds the includes that the node reported as missing. A file that does not exist here either
+    /// is skipped: the node reports it, with the line that includes it.
     pub(crate) fn add(&mut self, missing: &[String]) -> Result<(), Error> {
         for name in missing {
             if name.contains(['*', '?', '[']) {
@@ -68,7 +69,7 @@ impl Gathered {
         Ok(())
     }
 
-    /// Names of the files that match a pattern, as they are seen from the main file.
+    /// Names of the files that match a glob pattern, relative to the main file's directory.
     fn matching(&self, pattern: &str) -> Result<Vec<String>, Error> {
         let wrong = |error: &dyn std::fmt::Display| Error::Local(format!("{pattern}: {error}"));
         let root = glob::Pattern::escape(&self.root.to_string_lossy());
@@ -85,7 +86,7 @@ impl Gathered {
         Ok(names)
     }
 
-    /// The text of a file; none when there is no such file.
+    /// Reads a file within the remaining size budget. Returns `None` if it does not exist.
     fn text(&mut self, path: &Path) -> Result<Option<String>, Error> {
         let local =
             |error: &dyn std::fmt::Display| Error::Local(format!("{}: {error}", path.display()));
@@ -101,7 +102,7 @@ impl Gathered {
             };
         }
         self.left = self.left.checked_sub(bytes.len() as u64).ok_or_else(|| {
-            Error::Local(format!("the configuration holds more than {LARGEST} bytes"))
+            Error::Local(format!("the configuration is larger than {LARGEST} bytes"))
         })?;
         String::from_utf8(bytes).map(Some).map_err(|_| local(&"this file is not UTF-8"))
     }
@@ -116,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_node_names_is_added_by_the_name_it_used() {
+    fn missing_includes_are_added_under_the_names_the_node_used() {
         let root = std::env::temp_dir().join(format!("mtactl-gather-{}", std::process::id()));
         std::fs::create_dir_all(root.join("d[1]")).unwrap();
         for name in ["main.conf", "a.conf", "d[1]/x.conf", "d[1]/y.txt"] {

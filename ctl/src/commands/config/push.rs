@@ -1,4 +1,4 @@
-//! `config push` and `config rollback`.
+//! The `config push` and `config rollback` commands.
 
 use std::path::PathBuf;
 
@@ -76,7 +76,8 @@ pub(crate) fn data(reply: &ConfigPushReply) -> Value {
     })
 }
 
-/// What has become of it, in a sentence; an error when it is not what was asked for.
+/// Summarises the outcome in a sentence. It is an `Err` if the push did not achieve what was
+/// requested.
 pub(crate) fn verdict(reply: &ConfigPushReply) -> Result<String, String> {
     let version = reply.version;
     match reply.outcome() {
@@ -86,25 +87,25 @@ pub(crate) fn verdict(reply: &ConfigPushReply) -> Result<String, String> {
             nodes(reply.members.iter().filter(|m| m.unreachable.is_empty()).count(), "accept")
         )),
         ConfigOutcome::Unchanged => {
-            Ok(format!("Nothing to change: version {version}, which is active, is the same."))
+            Ok(format!("Nothing to change: version {version}, which is active, is identical."))
         }
         ConfigOutcome::Rejected => {
             Err("Nothing was changed: the configuration has errors.".to_owned())
         }
-        ConfigOutcome::Unreachable => Err("Nothing was changed: not every node could be asked. \
-             --skip-unreachable pushes without those that do not answer."
+        ConfigOutcome::Unreachable => Err("Nothing was changed: not every node could be reached. Add --skip-unreachable to \
+             push without the unreachable nodes."
             .to_owned()),
         ConfigOutcome::Overtaken => Err(format!(
             "Nothing was changed: version {version} became active meanwhile. Compare with \
              `mtactl config diff FILE` and push again."
         )),
         ConfigOutcome::Unspecified => {
-            Err("this mtad answers in a way that mtactl does not know".to_owned())
+            Err("mtad sent an outcome that this version of mtactl does not know".to_owned())
         }
     }
 }
 
-/// After a push: does everybody run with it?
+/// Summarises how many nodes run the pushed version. It is an `Err` if a reachable node does not.
 fn running(reply: &ConfigPushReply) -> Result<String, String> {
     let version = reply.version;
     let reached: Vec<_> = reply.members.iter().filter(|m| m.unreachable.is_empty()).collect();
@@ -123,7 +124,7 @@ fn running(reply: &ConfigPushReply) -> Result<String, String> {
     Ok(format!("Version {version} is active: {} with it.{missing}", nodes(reached.len(), "run")))
 }
 
-/// `1 node runs`, `3 nodes run`.
+/// Formats a node count with a matching verb: `1 node runs`, `3 nodes run`.
 fn nodes(n: usize, verb: &str) -> String {
     match (n, verb) {
         (1, "do") => "1 node does".to_owned(),
@@ -132,7 +133,8 @@ fn nodes(n: usize, verb: &str) -> String {
     }
 }
 
-/// Each finding once, with the nodes that have it; then what else there is to say of nodes.
+/// Lists each distinct diagnostic once with the nodes that reported it, then the nodes that are
+/// unreachable or behind.
 pub(crate) fn text(reply: &ConfigPushReply) -> String {
     let mut found: Vec<(&Diagnostic, Vec<String>)> = Vec::new();
     for member in &reply.members {
@@ -143,18 +145,19 @@ pub(crate) fn text(reply: &ConfigPushReply) -> String {
             }
         }
     }
-    // What stands in the files of single nodes is old news, unless it is an error.
+    // Warnings about a node's local files are not caused by this push, so they are only counted.
     let own = |(found, _): &(&Diagnostic, Vec<String>)| {
         found.severity() == Severity::Warning && found.file.starts_with('/')
     };
     let remarks = found.iter().filter(|found| own(found)).count();
     found.retain(|found| !own(found));
-    // Nearest to the verdict: errors.
+    // List errors last, next to the summary.
     found.sort_by_key(|(found, _)| found.severity() == Severity::Error);
     let mut text = match remarks {
         0 => String::new(),
         n => format!(
-            "{n} warning(s) about the nodes' own files: `mtactl config check` on a node shows them\n"
+            "{n} warning(s) about the nodes' local files: run `mtactl config check` on a node to \
+             see them\n"
         ),
     };
     for (diagnostic, nodes) in found {
@@ -172,7 +175,7 @@ pub(crate) fn text(reply: &ConfigPushReply) -> String {
     text
 }
 
-/// A line about a node that is not as it should be.
+/// A line for a node that is unreachable or does not run the pushed version. Empty for other nodes.
 fn state(member: &ConfigMember, reply: &ConfigPushReply) -> String {
     let node = format!("n{} ({})", member.node, plain(&member.name));
     if !member.unreachable.is_empty() {
@@ -182,7 +185,7 @@ fn state(member: &ConfigMember, reply: &ConfigPushReply) -> String {
         return String::new();
     }
     let with = match member.running {
-        0 => "its own file alone".to_owned(),
+        0 => "its local file only".to_owned(),
         version => format!("version {version}"),
     };
     match member.refused.as_str() {
@@ -236,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sentence_says_what_became_of_it() {
+    fn the_summary_states_the_outcome() {
         let silent = ConfigMember { unreachable: "timed out".into(), ..member(3, 0) };
         for (given, expected) in [
             (
@@ -269,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn findings_come_once_and_name_their_nodes() {
+    fn each_diagnostic_is_listed_once_with_its_nodes() {
         let mut members = vec![member(1, 7), member(2, 7)];
         members[0].diagnostics = vec![error(3, "odd"), error(9, "no such file")];
         members[1].diagnostics = vec![error(3, "odd")];
@@ -283,7 +286,7 @@ n3 (mx3): does not answer: no route
     }
 
     #[test]
-    fn errors_stand_last_and_remarks_on_own_files_are_counted() {
+    fn errors_come_last_and_warnings_about_local_files_are_counted() {
         let warning = |file: &str| Diagnostic {
             severity: Severity::Warning.into(),
             file: file.into(),
@@ -292,7 +295,7 @@ n3 (mx3): does not answer: no route
         let diagnostics = vec![error(3, "wrong"), warning("/etc/n.conf"), warning("cluster.conf")];
         let members = vec![ConfigMember { diagnostics, ..member(1, 7) }];
         let expected = "\
-1 warning(s) about the nodes' own files: `mtactl config check` on a node shows them
+1 warning(s) about the nodes' local files: run `mtactl config check` on a node to see them
 cluster.conf:1:3: warning: odd
 cluster.conf:3:3: error: wrong
 ";
@@ -300,12 +303,12 @@ cluster.conf:3:3: error: wrong
     }
 
     #[test]
-    fn a_node_that_stays_behind_says_why() {
+    fn a_node_on_an_older_version_is_shown_with_the_reason() {
         let refused = ConfigMember { refused: "a.pem is gone".into(), ..member(2, 7) };
         let members = vec![member(1, 8), refused, member(3, 0)];
         let expected = "\
 n2 (mx2): runs with version 7: a.pem is gone
-n3 (mx3): still runs with its own file alone
+n3 (mx3): still runs with its local file only
 ";
         assert_eq!(text(&reply(ConfigOutcome::Pushed, members)), expected);
     }

@@ -1,4 +1,4 @@
-//! `show settings` and `show vmta-settings`.
+//! The `show settings` and `show vmta-settings` commands.
 
 use convoy_proto::admin::{Setting, SettingsReply, SettingsRequest};
 use serde_json::{Value, json};
@@ -15,7 +15,8 @@ pub(crate) async fn settings(mut client: Client, output: &Output, queue: &str) -
     Ok(output.answer(&render(&domain, &reply))?)
 }
 
-/// Those of a virtual MTA are the same for every domain.
+/// Shows the settings of a virtual MTA. They are the same for every domain, so the request uses
+/// `*`.
 pub(crate) async fn of_vmta(mut client: Client, output: &Output, vmta: String) -> Done {
     let request = SettingsRequest { domain: "*".to_owned(), vmta };
     let reply = client.settings(request).await?.into_inner();
@@ -24,14 +25,14 @@ pub(crate) async fn of_vmta(mut client: Client, output: &Output, vmta: String) -
     Ok(output.answer(&Answer::data(text, json!({"vmta": data(&reply.vmta)})))?)
 }
 
-/// `name value` per line as it could stand in a file, and where it is set as a comment.
+/// Renders one `name value` line per setting in configuration syntax, with its origin as a comment.
 fn render(domain: &str, reply: &SettingsReply) -> Answer {
     let mut text = String::new();
     let (of, _) = split_queue(&reply.name);
-    // An older node does not say which queue it is.
+    // An older node does not send the queue's name.
     if !of.is_empty() && !of.eq_ignore_ascii_case(domain) {
         text =
-            format!("# Mail for {domain} is in the queue {}: its settings hold.\n\n", reply.name);
+            format!("# Mail for {domain} is in the queue {}, whose settings apply.\n\n", reply.name);
     }
     section(&mut text, "Virtual MTA Settings", &reply.vmta);
     text.push('\n');
@@ -65,7 +66,7 @@ mod tests {
     use crate::output::{human, machine};
 
     #[test]
-    fn settings_are_lines_that_could_stand_in_a_file() {
+    fn settings_are_shown_in_configuration_syntax() {
         let setting = |name: &str, value: &str, origin: &str| Setting {
             name: name.into(),
             value: value.into(),
@@ -77,7 +78,7 @@ mod tests {
             name: "big.rollup/v1".into(),
         };
         let expected = "\
-# Mail for a.example is in the queue big.rollup/v1: its settings hold.
+# Mail for a.example is in the queue big.rollup/v1, whose settings apply.
 
 Virtual MTA Settings
   host-name \"\"

@@ -1,4 +1,4 @@
-//! `config show`, `config history` and `config diff`.
+//! The `config show`, `config history` and `config diff` commands.
 
 use std::path::PathBuf;
 
@@ -35,7 +35,7 @@ fn render_history(reply: &ConfigHistoryReply) -> Answer {
         "refused": reply.refused,
     });
     if reply.versions.is_empty() {
-        let nothing = "No configuration has been pushed: each node has its own file alone.\n";
+        let nothing = "No configuration has been pushed: each node uses only its local file.\n";
         return Answer::data(nothing.to_owned(), data);
     }
     let mut table = Table::new(&[
@@ -81,14 +81,16 @@ pub(crate) async fn show(
     let reply = client.config_show(request).await?.into_inner();
     if reply.files.len() > 1 && reply.flattened.is_empty() && !output.is_for_programs() {
         eprintln!(
-            "mtactl: warning: this lists the files one after another and cannot be pushed: they are \
-             too large as one file, or mtad is older than mtactl. --json gives them separately"
+            "mtactl: warning: this output lists the files one after another and cannot be \
+             pushed, because they are too large for one file or mtad is older than mtactl. Use \
+             --json to get them separately"
         );
     }
     Ok(output.answer(&render_show(&reply))?)
 }
 
-/// A text that can be pushed again. If the node could not make one, each file under its name.
+/// Renders the configuration as one text that can be pushed again. If the node could not flatten
+/// it, lists each file under its name.
 fn render_show(reply: &ConfigShowReply) -> Answer {
     let text = match reply.files.as_slice() {
         [only] => only.text.clone(),
@@ -102,7 +104,7 @@ fn render_show(reply: &ConfigShowReply) -> Answer {
     Answer::data(text, data)
 }
 
-/// One side of a difference as it is given.
+/// One side of a diff: a pushed version or local files.
 enum Side {
     Version(u64),
     Files(Gathered),
@@ -124,7 +126,7 @@ impl Side {
         ConfigSide { what: Some(what) }
     }
 
-    /// Adds what may be missing here.
+    /// Adds the missing includes if this side consists of local files.
     fn add(&mut self, missing: &[String]) -> Result<(), Error> {
         match self {
             Self::Version(_) => Ok(()),
@@ -180,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_version_is_active_and_one_that_is_refused_is_said() {
+    fn history_marks_the_active_version_and_reports_a_rejected_one() {
         let mut reply = ConfigHistoryReply {
             versions: vec![version(6, "first"), version(7, "more limits")],
             running: 7,
@@ -201,7 +203,7 @@ version          pushed  by     comment
     }
 
     #[test]
-    fn one_file_is_shown_as_it_is() {
+    fn a_single_file_is_shown_verbatim() {
         let file = |name: &str, text: &str| ConfigFile { name: name.into(), text: text.into() };
         let mut reply = ConfigShowReply {
             version: Some(version(7, "")),

@@ -1,4 +1,4 @@
-//! `check sources`: what receivers find out about the addresses that mail comes from.
+//! The `check sources` command, which checks reverse DNS and blocklists for the source addresses.
 
 use clap::Args;
 use convoy_proto::admin::{CheckSourcesReply, CheckSourcesRequest, CheckedSource};
@@ -13,16 +13,16 @@ pub(crate) const EXAMPLES: &str = "Examples:
   mtactl check sources
   mtactl check sources customer1 --blocklist zen.spamhaus.org,bl.spamcop.net
 
-Large providers refuse mail from an address whose name in reverse DNS does not lead back to it.
-Names are looked up as the node does it, /etc/hosts included. Blocklists may want to know who asks
-often. It fails unless all addresses are good.";
+Large providers reject mail from an address without forward-confirmed reverse DNS. Names are
+resolved as the node resolves them, including /etc/hosts. Blocklists may require registration for
+frequent queries. The command fails unless all addresses pass.";
 
 /// Options of `check sources`.
 #[derive(Args, Debug)]
 pub(crate) struct Sources {
     /// Only the addresses of this virtual MTA
     vmta: Option<String>,
-    /// Zones of blocklists to ask, separated by commas
+    /// DNS zones of the blocklists to query, separated by commas
     #[arg(long = "blocklist", value_name = "ZONE", value_delimiter = ',')]
     blocklists: Vec<String>,
 }
@@ -36,12 +36,12 @@ pub(crate) async fn check(mut client: Client, output: &Output, options: Sources)
     let answer = render(&reply);
     match (all, bad) {
         (0, _) => {
-            let message = "No source address is configured: the system chooses.".to_owned();
+            let message = "No source address is configured: the operating system chooses one.".to_owned();
             Ok(output.answer(&Answer { text: String::new(), message, ..answer })?)
         }
         (_, 0) => Ok(output.answer(&answer)?),
         (_, _) => {
-            let message = format!("receivers may refuse mail from {bad} of {all} addresses");
+            let message = format!("receivers may reject mail from {bad} of {all} addresses");
             Err(output.found(&answer, &message))
         }
     }
@@ -79,7 +79,7 @@ mod tests {
     use crate::output::human;
 
     #[test]
-    fn addresses_are_a_table_with_what_is_wrong() {
+    fn addresses_are_listed_with_their_problems() {
         let good = CheckedSource {
             address: "192.0.2.1".to_owned(),
             greeting: "a.example".to_owned(),

@@ -1,4 +1,4 @@
-//! `dkim`: the keys that sign mail, and their DNS records.
+//! The `dkim check` command, which compares DKIM signing keys with their DNS records.
 
 use std::fmt::Write as _;
 
@@ -12,20 +12,21 @@ use crate::error::Error;
 use crate::output::{Answer, Output};
 use crate::table::{Align, Table};
 
-/// Bytes of one text in a zone file (RFC 1035 3.3.14).
+/// Maximum length in bytes of one string of a TXT record (RFC 1035 3.3.14).
 const TEXT_MAX: usize = 255;
 
-/// What to do about DKIM.
+/// Subcommands of `dkim`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Dkim {
-    /// Compare the DNS records of a domain's keys with the keys; fails when the first is not good
+    /// Compare a domain's DKIM keys with their DNS records
     ///
-    /// The key that signs mail of the domain stands first. Records that are missing or wrong are
-    /// shown as they should be, for a zone file.
+    /// The key that signs the domain's mail is listed first, and the command fails if its record
+    /// has a problem. For each missing or wrong record, the correct one is printed in zone file
+    /// format.
     #[command(after_help = "Examples:\n  mtactl dkim check example.com\n  mtactl dkim check \
                             example.com --vmta news-1")]
     Check {
-        /// Domain of the author
+        /// Domain of the From address
         domain: String,
         /// Virtual MTA that sends the mail
         #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
@@ -38,13 +39,13 @@ pub(crate) async fn run(mut client: Client, output: &Output, what: Dkim) -> Done
     let request = DkimKeysRequest { domain: domain.clone(), vmta };
     let reply = client.dkim_keys(request).await?.into_inner();
     let Some(first) = reply.keys.first() else {
-        return Err(Error::Local(format!("no domain-key fits {domain}: its mail is not signed")));
+        return Err(Error::Local(format!("no domain-key matches {domain}: its mail is not signed")));
     };
     let answer = render(&reply);
     if first.faults.is_empty() {
         return Ok(output.answer(&answer)?);
     }
-    let message = format!("receivers cannot verify mail of {domain}");
+    let message = format!("receivers cannot verify mail from {domain}");
     Err(output.found(&answer, &message))
 }
 
@@ -67,7 +68,7 @@ fn render(reply: &DkimKeysReply) -> Answer {
     Answer::data(text, json!({"key": reply.keys.iter().map(data).collect::<Vec<_>>()}))
 }
 
-/// The record as a zone file has it.
+/// Formats the key's TXT record as a zone file line.
 fn zone_line(key: &DkimKey) -> String {
     let texts = key.record.as_bytes().chunks(TEXT_MAX);
     let texts: Vec<_> =
@@ -93,7 +94,7 @@ mod tests {
     use crate::output::human;
 
     #[test]
-    fn keys_are_a_table_and_records_that_are_not_good_are_shown() {
+    fn keys_are_listed_and_wrong_records_are_printed_for_a_zone_file() {
         let good = DkimKey {
             name: "s1._domainkey.a.example".to_owned(),
             algorithm: "rsa-sha256".to_owned(),

@@ -1,4 +1,5 @@
-//! `check spf`: whether receivers take mail from an address for a sender.
+//! The `check spf` command, which evaluates SPF for a source address and a sender as a receiver
+//! would.
 
 use std::net::IpAddr;
 
@@ -16,23 +17,23 @@ const EXAMPLES: &str = "Examples:
   mtactl check spf 192.0.2.7 mx1.example.com news@example.com
   mtactl check spf 192.0.2.7 mx1.example.com
 
-Shows what is asked of the DNS, and the verdict of RFC 7208. It fails unless that is `pass`.";
+Shows the DNS queries and the SPF result (RFC 7208). The command fails unless the result is `pass`.";
 
-/// What to check.
+/// Subcommands of `check`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Check {
-    /// May this address send for a sender, by the policy of the sender's domain?
+    /// Check whether the SPF policy of a sender's domain allows an address to send
     #[command(after_help = EXAMPLES)]
     Spf {
         /// Source address
         ip: IpAddr,
-        /// The name with which it greets
+        /// Host name sent in HELO or EHLO
         helo: String,
-        /// Sender; without one, the greeting counts
+        /// Envelope sender; if omitted, the HELO name is checked
         #[arg(value_name = "MAILFROM", default_value = "", hide_default_value = true)]
         sender: String,
     },
-    /// Have source addresses names that lead back to them, and are they on a blocklist?
+    /// Check source addresses for forward-confirmed reverse DNS and blocklist entries
     #[command(after_help = check_sources::EXAMPLES)]
     Sources(check_sources::Sources),
 }
@@ -51,7 +52,7 @@ pub(crate) async fn check(mut client: Client, output: &Output, what: Check) -> D
     Err(output.found(&answer, &verdict))
 }
 
-/// A line for each question.
+/// Renders one line for each DNS query.
 fn render(reply: &SpfReply) -> Answer {
     let text = reply.asked.iter().map(|line| plain(line) + "\n").collect();
     let data = json!({"domain": reply.domain, "verdict": reply.verdict, "reason": reply.reason,
@@ -74,7 +75,7 @@ mod tests {
     use crate::output::human;
 
     #[test]
-    fn questions_come_before_the_verdict() {
+    fn dns_queries_and_the_spf_result_are_shown() {
         let reply = |word: &str, reason: &str| SpfReply {
             domain: "example.com".into(),
             verdict: word.into(),

@@ -1,4 +1,4 @@
-//! `show limits`.
+//! The `show limits` command.
 
 use convoy_proto::admin::{LimitRow, LimitState, LimitsReply, LimitsRequest};
 use serde_json::{Value, json};
@@ -55,12 +55,12 @@ fn render(reply: &LimitsReply) -> Answer {
     Answer::data(text, data)
 }
 
-/// A node, if one is known.
+/// Formats a node id, or returns an empty string for 0 (unknown).
 fn node(number: u64) -> String {
     if number == 0 { String::new() } else { format!("n{number}") }
 }
 
-/// Connections, or a rate as it could stand in a configuration.
+/// Formats a connection count or a rate in the syntax of the configuration.
 pub(crate) fn amount(row: &LimitRow, units: u64) -> String {
     let units =
         if row.name.ends_with("data-volume-rate") { size(units) } else { units.to_string() };
@@ -74,7 +74,7 @@ pub(crate) fn amount(row: &LimitRow, units: u64) -> String {
     }
 }
 
-/// Bytes in the largest unit that leaves at least two digits, or nothing over.
+/// Formats bytes in the largest unit that leaves at least two digits or divides them exactly.
 fn size(bytes: u64) -> String {
     let units = [("T", 40), ("G", 30), ("M", 20), ("K", 10)];
     let fits = |shift: u32| bytes >> shift >= 10 || (bytes > 0 && bytes.trailing_zeros() >= shift);
@@ -118,7 +118,7 @@ mod tests {
     use crate::output::{human, machine};
 
     #[test]
-    fn volumes_are_shown_as_they_are_configured() {
+    fn volumes_are_shown_in_configuration_syntax() {
         for (bytes, expected) in [
             (0, "0"),
             (5000, "5000"),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_a_table_and_rates_say_their_period() {
+    fn limits_are_listed_and_rates_show_their_period() {
         let row = |name: &str, period_ms, state: LimitState| LimitRow {
             name: name.into(),
             queue: "yahoo.com/v1".into(),

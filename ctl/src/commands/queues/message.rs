@@ -1,4 +1,4 @@
-//! `show message`.
+//! The `show message` command.
 
 use convoy_proto::admin::{AcctRow, MessageReply, MessageRequest, RecipientState, UnknownAttempt};
 use serde_json::{Value, json};
@@ -44,14 +44,14 @@ fn text(reply: &MessageReply) -> String {
     text + &missing::text(&reply.missing)
 }
 
-/// What accounting files have of a recipient, in the order in which it happened.
+/// The accounting rows of a recipient, in chronological order.
 fn rows<'a>(reply: &'a MessageReply, rcpt: &str) -> Vec<&'a AcctRow> {
     let mut rows: Vec<&AcctRow> = reply.outcomes.iter().filter(|row| row.rcpt == rcpt).collect();
     rows.sort_by(|a, b| a.logged.cmp(&b.logged));
     rows
 }
 
-/// What a row of an accounting file says.
+/// Formats an accounting row under a heading with its recipient.
 fn outcome_text(row: &AcctRow) -> String {
     format!("Recipient <{}>\n{}", plain(&row.rcpt), outcome_lines(row))
 }
@@ -78,7 +78,7 @@ fn outcome_lines(row: &AcctRow) -> String {
     text
 }
 
-/// `p3, led by n2 in term 7; replicas on n1 n2 n3`.
+/// Describes where the message is stored: `p3, led by n2 in term 7; replicas on n1 n2 n3`.
 fn place(reply: &MessageReply) -> String {
     if reply.partition.is_empty() {
         return String::new();
@@ -104,7 +104,7 @@ fn unknown_text(unknown: &UnknownAttempt) -> String {
     )
 }
 
-/// Attempts that are told one by one.
+/// Maximum number of failed attempts listed for a recipient. The latest ones are shown.
 const ATTEMPTS: usize = 10;
 
 fn recipient_text(recipient: &RecipientState, rows: &[&AcctRow]) -> String {
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_tells_its_story() {
+    fn a_message_is_shown_with_its_recipients_and_attempts() {
         let reply = MessageReply {
             id: "01K4Z3X5J8Q6W2E9R7T0YBVCNM".into(),
             locator: "p0:17.0".into(),

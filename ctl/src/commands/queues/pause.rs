@@ -1,4 +1,4 @@
-//! `pause`, `resume`, `set queue` and `schedule`.
+//! The `pause`, `resume`, `set queue` and `schedule` commands.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -64,7 +64,8 @@ pub(crate) async fn set(mut client: Client, output: &Output, what: Set) -> Done 
     Ok(())
 }
 
-/// PowerMTA's words for it, and which queue was meant if only a domain was named.
+/// Returns PowerMTA's confirmation text, and names the affected queue if the pattern is a bare
+/// domain.
 pub(crate) fn done(said: &str, pattern: &str) -> String {
     match pattern.contains('/') {
         true => said.to_owned(),
@@ -72,8 +73,8 @@ pub(crate) fn done(said: &str, pattern: &str) -> String {
     }
 }
 
-/// Says on a terminal which queues the command did not reach since a domain alone means its queue
-/// `{default}`: `others` asks for them, `left` says how they are.
+/// On a terminal, points out queues that the command missed because a bare domain means only its
+/// `{default}` queue. `others` is the request that finds them, and `state` describes them.
 pub(crate) async fn name_others(
     client: &mut Client,
     pattern: &str,
@@ -90,7 +91,7 @@ pub(crate) async fn name_others(
         max_items: 2,
         ..others
     };
-    // What was asked for is done, whether or not this can be told.
+    // The command has already succeeded, so errors in producing the hint are ignored.
     let Ok((rows, _)) = queues::ask(client, request).await else { return };
     if let Some(hint) = hint(pattern, command, left, &rows) {
         let _closed = writeln!(io::stderr(), "{hint}");
@@ -105,21 +106,22 @@ fn hint(pattern: &str, command: &str, left: &str, rows: &[QueueRow]) -> Option<S
     ))
 }
 
-/// A switch that had no effect since another pattern holds the queues is a failure.
+/// Prints the result. The command fails if it had no effect because another pattern still applies
+/// to the queues.
 pub(crate) fn tell(output: &Output, reply: &SwitchReply, said: &str, remedy: &str) -> Done {
     let answer = render(reply, said, remedy);
     if reply.changed || reply.still_held_by.is_empty() {
         return Ok(output.answer(&answer)?);
     }
-    Err(output.found(&answer, "Nothing was changed: another pattern holds the queues."))
+    Err(output.found(&answer, "Nothing was changed: another pattern still applies to the queues."))
 }
 
-/// Says what was done, and by which patterns some queues are held all the same.
+/// Renders the confirmation, and the other patterns that still apply to some of the queues.
 fn render(reply: &SwitchReply, said: &str, remedy: &str) -> Answer {
     let still = |pattern: &String| {
         format!("Some are still held by {pattern}: mtactl {remedy} '{pattern}'\n")
     };
-    let unchanged = if reply.changed { "" } else { " Nothing was changed: it was so already." };
+    let unchanged = if reply.changed { "" } else { " Nothing was changed: this was already the case." };
     Answer {
         text: reply.still_held_by.iter().map(still).collect(),
         data: json!({"changed": reply.changed, "stillHeldBy": reply.still_held_by}),
@@ -139,7 +141,7 @@ pub(crate) async fn schedule(mut client: Client, output: &Output, options: Sched
     Ok(())
 }
 
-/// The command as it was given, for other queues.
+/// Rebuilds the `schedule` command with its options, for use in a hint about other queues.
 const fn scheduling(retry_recipients: bool) -> &'static str {
     if retry_recipients { "schedule --retry-recipients" } else { "schedule" }
 }
@@ -163,7 +165,7 @@ mod tests {
     use crate::output::human;
 
     #[test]
-    fn a_domain_alone_does_not_mean_all_of_its_queues() {
+    fn a_bare_domain_does_not_select_all_of_its_queues() {
         assert_eq!(done("Queue(s) resumed.", "a.com/*"), "Queue(s) resumed.");
         assert_eq!(
             done("Queue(s) resumed.", "a.com"),
@@ -189,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_done_is_said_as_in_powermta() {
+    fn confirmations_use_powermtas_wording() {
         let reply = |changed, still: &[&str]| SwitchReply {
             changed,
             still_held_by: still.iter().map(|s| (*s).to_owned()).collect(),
@@ -202,7 +204,7 @@ mod tests {
         );
         assert_eq!(
             said(&reply(false, &[])),
-            "Queue(s) resumed. Nothing was changed: it was so already.\n"
+            "Queue(s) resumed. Nothing was changed: this was already the case.\n"
         );
         let reply = ScheduleReply { scheduled: 154, matching: 3888, ..ScheduleReply::default() };
         assert_eq!(human(&scheduled(&reply)), "154 of 3888 matching queues scheduled.\n");

@@ -1,4 +1,4 @@
-//! `show rates`: what becomes of recipients now.
+//! The `show rates` command: current rates of deliveries, deferrals and bounces.
 
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ fn render(by: RatesBy, reply: &RatesReply) -> Answer {
     Answer::data(table.text() + &footer + &missing::text(&end.missing), tree)
 }
 
-/// With one decimal, rounded.
+/// Formats a count over `window_ms` as a rate per minute, rounded to one decimal.
 fn per_minute(count: u64, window_ms: u64) -> String {
     let window_ms = u128::from(window_ms.max(1));
     let tenths = (u128::from(count) * 600_000 + window_ms / 2) / window_ms;
@@ -90,7 +90,7 @@ mod tests {
     use crate::output::human;
 
     #[test]
-    fn rates_are_a_table_with_their_sum() {
+    fn rates_are_shown_as_a_table_with_a_total() {
         let rate = |name: &str, delivered, deferred, bounced| Rate {
             name: name.into(),
             delivered,

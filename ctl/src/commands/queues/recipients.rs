@@ -1,4 +1,5 @@
-//! `list` and `delete`. Neither keeps the whole answer in memory.
+//! The `list`, `reroute` and `delete` commands. Replies are streamed, and never held in memory as a
+//! whole.
 
 use std::collections::HashMap;
 use std::io::{self, IsTerminal, Write};
@@ -18,9 +19,9 @@ use crate::missing;
 use crate::output::{Answer, Items, Output};
 use crate::table::{Align, Table};
 
-/// Rows that share the widths of one table.
+/// Rows per printed table. Column widths are computed separately for each table.
 const ROWS_PER_TABLE: usize = 1000;
-/// Queues that are named before a deletion.
+/// Maximum number of queues listed by `delete --dry-run`.
 const QUEUES_SHOWN: usize = 20;
 
 fn conditions(filter: Filter, unknown: bool) -> Conditions {
@@ -77,7 +78,7 @@ async fn show_or_change(
     loop {
         match items.message().await?.and_then(|item| item.item) {
             Some(Item::Row(_)) if action != ListAction::Show => {
-                return Err(Error::Local("nothing was done: the node is too old for this".into()));
+                return Err(Error::Local("nothing was done: the node's version does not support this action".into()));
             }
             Some(Item::Row(row)) => rows.add(row)?,
             Some(Item::Done(done)) if action == ListAction::Show => return rows.end(&done),
@@ -90,14 +91,14 @@ async fn show_or_change(
     }
 }
 
-/// Rows on their way out.
+/// Prints rows as they arrive.
 struct Rows<'a> {
     output: &'a Output,
-    /// Of the table that is printed next.
+    /// Rows of the text table that is not yet printed.
     waiting: Vec<ListRow>,
-    /// For programs.
+    /// The writer for machine-readable output.
     items: Items,
-    /// The table says which attempts are not known.
+    /// Whether to print the table of attempts with an unknown result.
     unknown: bool,
 }
 
@@ -149,7 +150,7 @@ fn changed(action: ListAction, done: &ListDone) -> Answer {
     let more = match done.in_work {
         0 if done.more => "; there are more, see --maxitems".to_owned(),
         0 => String::new(),
-        stay => format!("; {stay} stay, since they are being sent"),
+        stay => format!("; {stay} skipped because they are in flight"),
     };
     Answer {
         text: String::new(),
@@ -190,13 +191,14 @@ fn text(rows: &[ListRow]) -> String {
     table.text()
 }
 
-/// When a recipient is tried next. One that is due goes as soon as its queue does.
+/// The time of a recipient's next attempt. A recipient that is already due is sent as soon as its
+/// queue is.
 fn next(row: &ListRow, now_ms: u64) -> String {
     let is_due = (1..=now_ms).contains(&row.due_ms) && !row.held;
     if is_due { "with its queue".to_owned() } else { time(row.due_ms) }
 }
 
-/// Attempts whose result is not known, and what comes of them.
+/// Renders the table of attempts with an unknown result, and what each recipient is waiting for.
 fn unknown_text(rows: &[ListRow]) -> String {
     let mut table = Table::new(&[
         ("message", Align::Left),
@@ -277,7 +279,8 @@ pub(crate) async fn delete(mut client: Client, output: &Output, options: Delete)
     Err(cut_short())
 }
 
-/// Counts what is meant. It is asked for as by `list`, so that no node takes it for an order.
+/// Counts the recipients that `delete` would remove. It sends a `list` request, so that no node can
+/// mistake it for a real deletion.
 async fn would_delete(mut client: Client, output: &Output, filter: Conditions) -> Done {
     let action = ListAction::Show.into();
     let request = ListRequest { action, filter: Some(filter), ..ListRequest::default() };
@@ -293,7 +296,7 @@ async fn would_delete(mut client: Client, output: &Output, filter: Conditions) -
     }
 }
 
-/// The queues that would lose most.
+/// Renders the result of a dry run: the queues that would lose the most recipients, and the total.
 fn doomed(queues: HashMap<String, u64>, done: &ListDone) -> Answer {
     let all = queues.len();
     let mut queues: Vec<(String, u64)> = queues.into_iter().collect();
@@ -337,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn recipients_are_a_table() {
+    fn recipients_are_shown_as_a_table() {
         let expected = "\
 message  rcpt         orig           queue                kbytes  tries  st  next  job-id  last error
 01K4     a@yahoo.com  s@example.com  yahoo.com/{default}     1.0      2  P         spring  421 busy
@@ -354,7 +357,7 @@ message  rcpt         orig           queue                kbytes  tries  st  nex
     }
 
     #[test]
-    fn unknown_attempts_are_told_with_their_sender() {
+    fn unknown_attempts_are_shown_with_the_sending_node() {
         let unknown = Some(UnknownAttempt { node: 2, term: 7, at_ms: 0 });
         let next = "for its next attempt".to_owned();
         let row = ListRow { unknown, next, ..row() };
@@ -367,7 +370,7 @@ message  rcpt         node  term  when  next  waits
     }
 
     #[test]
-    fn what_would_be_deleted_is_told_by_queue() {
+    fn a_dry_run_counts_recipients_by_queue() {
         let queues = [("a.com/v", 1), ("b.com/v", 2)].map(|(name, count)| (name.to_owned(), count));
         let done = ListDone { recipients: 3, ..ListDone::default() };
         let answer = doomed(HashMap::from(queues), &done);
@@ -378,13 +381,13 @@ message  rcpt         node  term  when  next  waits
     }
 
     #[test]
-    fn what_was_done_is_said() {
+    fn the_message_states_how_many_recipients_were_changed() {
         let done = ListDone { recipients: 5, more: true, ..ListDone::default() };
         let answer = changed(ListAction::Hold, &done);
         assert_eq!(answer.message, "5 recipient(s) held; there are more, see --maxitems.");
         let done = ListDone { recipients: 5, in_work: 2, ..ListDone::default() };
         let answer = changed(ListAction::Reroute, &done);
-        let said = "5 recipient(s) rerouted; 2 stay, since they are being sent.";
+        let said = "5 recipient(s) rerouted; 2 skipped because they are in flight.";
         assert_eq!(answer.message, said);
     }
 }

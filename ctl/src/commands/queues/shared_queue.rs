@@ -1,5 +1,5 @@
-//! Where the mail of a domain is: large providers have one queue for many domains, and what is done to
-//! the queues of a single one does not reach it.
+//! Shared queue lookup. Large providers have one queue for many domains, so a command on the queues
+//! of a single domain does not affect its mail. This module finds the queue that does hold it.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -8,22 +8,24 @@ use convoy_proto::admin::SettingsRequest;
 use crate::client::Client;
 use crate::commands::split_queue;
 
-/// How the names of queues end that many domains have together.
+/// Name suffix of rollup queues, which many domains share.
 pub(crate) const ROLLUP: &str = ".rollup";
 
-/// The queues that have the mail of the domain in a pattern; none if those of the pattern have it.
+/// Returns the pattern of the shared queues that hold the mail for the domain in `pattern`, or
+/// `None` if the domain has its own queues.
 pub(crate) async fn of(client: &mut Client, pattern: &str) -> Option<String> {
     let (domain, vmta) = split_queue(pattern);
     if domain.is_empty() || domain.contains('*') {
         return None;
     }
     let vmta = if vmta.contains('*') { String::new() } else { vmta };
-    // A virtual MTA that is not configured has no mail elsewhere, and an old node does not tell.
+    // Errors are ignored: an unconfigured virtual MTA has no shared queue, and an older node does
+    // not report one.
     let settings = client.settings(SettingsRequest { domain, vmta }).await.ok()?;
     elsewhere(pattern, &settings.into_inner().name)
 }
 
-/// The pattern for the domain of `queue`, if that is another one.
+/// Rewrites `pattern` to use the domain of `queue`. Returns `None` if the domains are the same.
 fn elsewhere(pattern: &str, queue: &str) -> Option<String> {
     let (home, _) = queue.split_once('/')?;
     let (domain, vmta) = pattern.split_once('/').unzip();
@@ -31,13 +33,13 @@ fn elsewhere(pattern: &str, queue: &str) -> Option<String> {
     (!is_own).then(|| vmta.map_or_else(|| home.to_owned(), |vmta| format!("{home}/{vmta}")))
 }
 
-/// Says on a terminal which command reaches the mail of a domain, where the one that was given does not.
+/// On a terminal, suggests the command for the shared queue if `pattern` misses the domain's mail.
 pub(crate) async fn point_to(client: &mut Client, pattern: &str, command: &str) {
     if !io::stderr().is_terminal() {
         return;
     }
     if let Some(home) = of(client, pattern).await {
-        // What was asked for is done, whether or not this can be told.
+        // The command has already succeeded, so a failure to print the hint is ignored.
         let _closed = writeln!(io::stderr(), "{}", hint(pattern, &home, command));
     }
 }
@@ -45,7 +47,7 @@ pub(crate) async fn point_to(client: &mut Client, pattern: &str, command: &str) 
 fn hint(pattern: &str, home: &str, command: &str) -> String {
     let (domain, _) = split_queue(pattern);
     format!(
-        "This does not reach the mail for {domain}. It is in {home}, with that for other domains: \
+        "This does not cover the mail for {domain}. It is in {home}, shared with other domains: \
          mtactl {command} '{home}'"
     )
 }
@@ -55,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_keeps_its_virtual_mtas_in_the_queue_of_others() {
+    fn the_shared_queue_pattern_keeps_the_virtual_mta() {
         for (pattern, queue, expected) in [
             ("gmail.com/*", "google.rollup/{default}", Some("google.rollup/*")),
             ("gmail.com/news", "google.rollup/news", Some("google.rollup/news")),

@@ -1,4 +1,4 @@
-//! `disable source`, `enable source` and `show disabled sources`.
+//! The `disable source`, `enable source` and `show disabled sources` commands.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -41,13 +41,13 @@ pub(crate) async fn enable(mut client: Client, output: &Output, what: Enable) ->
     Ok(())
 }
 
-/// Says on a terminal which command reaches queues that the given one did not.
+/// On a terminal, suggests commands for the domain's queues that `pattern` did not cover.
 async fn point_on(client: &mut Client, pattern: &str, command: &str) {
     shared_queue::point_to(client, pattern, command).await;
-    name_others(client, pattern, command, "were not meant", QueuesRequest::default()).await;
+    name_others(client, pattern, command, "were not affected", QueuesRequest::default()).await;
 }
 
-/// The command as it was given, for other queues.
+/// Rebuilds the `disable source` command with its options, for use in a hint about other queues.
 fn disabling(ip: IpAddr, reenable_after: Option<Duration>) -> String {
     match reenable_after {
         None => format!("disable source {ip}"),
@@ -100,7 +100,7 @@ mod tests {
     use crate::output::{human, machine};
 
     #[test]
-    fn each_source_has_its_queue_and_its_reason() {
+    fn each_source_is_shown_with_its_queue_and_reason() {
         let source = DisabledSource {
             source: "192.0.2.7".into(),
             queues: "a.com/v".into(),

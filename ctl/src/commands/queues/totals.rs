@@ -1,4 +1,5 @@
-//! `show domains`, `show topdomains`, `show vmtas` and `show jobs`: queues added up.
+//! The `show domains`, `show topdomains`, `show vmtas` and `show jobs` commands, which show totals
+//! over queues.
 
 use convoy_proto::admin::{
     DomainRow, DomainsRequest, JobRow, JobsRequest, ListEnd, VmtaRow, VmtasRequest, domain_item,
@@ -162,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn domains_are_a_table() {
+    fn domains_are_shown_as_a_table() {
         let row = DomainRow {
             name: "yahoo.com".into(),
             recipients: 3,
@@ -184,7 +185,7 @@ yahoo.com      3     2.0     1  timeout
     }
 
     #[test]
-    fn virtual_mtas_are_a_table_with_shares() {
+    fn virtual_mtas_are_shown_with_percentages() {
         let row = |name: &str, recipients| VmtaRow {
             name: name.into(),
             domains: 2,
@@ -208,7 +209,7 @@ customer1        2      1     33.3     1.0     0
     }
 
     #[test]
-    fn jobs_are_a_table_and_a_sum() {
+    fn jobs_are_shown_with_a_total() {
         let row = JobRow { id: "spring".into(), recipients: 7, bytes: 512, paused: true };
         let expected = "\
 job-id  #rcpt  kbytes  st

@@ -1,4 +1,4 @@
-//! `show warmup`.
+//! The `show warmup` command.
 
 use convoy_proto::admin::{WarmUpRow, WarmUpsReply, WarmUpsRequest};
 use serde_json::{Value, json};
@@ -69,7 +69,7 @@ mod tests {
     use crate::output::{human, machine};
 
     #[test]
-    fn each_domain_says_how_far_it_is() {
+    fn each_domain_is_shown_with_its_warm_up_progress() {
         let row = |domain: &str, day, sent, limit| WarmUpRow {
             domain: domain.to_owned(),
             vmta: "new".to_owned(),

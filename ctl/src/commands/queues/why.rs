@@ -1,4 +1,4 @@
-//! `why`: all that keeps mail of a queue from going, in one answer.
+//! The `why` command, which gathers every reason why a queue's mail is not being delivered.
 
 use clap::Args;
 use convoy_proto::admin::{
@@ -23,25 +23,25 @@ pub(crate) const EXAMPLES: &str = "Examples:
   mtactl why yahoo.com/customer1
   mtactl why '*/customer1' --maxitems 20
 
-For each queue: what its recipients wait for, the last error, back-off mode, source addresses that
-are disabled, limits that are used up, and what happened lately, each with the command that changes
-it. `mtactl show message ID` says the same of one message.";
+For each queue, shows what its recipients are waiting for, the last error, back-off mode, disabled
+source addresses, exhausted limits and recent events, each with the command that changes it.
+`mtactl show message ID` does the same for a single message.";
 
 /// Options of `why`.
 #[derive(Args, Debug)]
 pub(crate) struct Why {
-    /// Which queues; without /VMTA, those of all virtual MTAs
+    /// Queue pattern; without /VMTA it matches all virtual MTAs
     #[arg(value_name = "DOMAIN[/VMTA]")]
     pattern: String,
-    /// Queues shown, those with most recipients first; 0 shows all
+    /// Maximum number of queues to show, those with the most recipients first; 0 shows all
     #[arg(long, value_name = "N", default_value_t = 5)]
     maxitems: u32,
 }
 
-/// Events of a queue that are shown, the newest last.
+/// Number of recent events shown for each queue, the newest last.
 const EVENTS: usize = 3;
 
-/// What the nodes say of the queues that are meant.
+/// The matching queues, with their disabled source addresses and limits.
 struct Found {
     rows: Vec<QueueRow>,
     end: ListEnd,
@@ -54,7 +54,8 @@ pub(crate) async fn why(mut client: Client, output: &Output, options: Why) -> Do
     let mut found = ask(&mut client, &pattern, options.maxitems).await?;
     let home = shared_queue::of(&mut client, &pattern).await;
     if let Some(home) = &home {
-        // Some may still wait in the queue of the domain: it moves at its next attempt.
+        // The domain's own queue may still hold mail, which moves to the shared queue at its next
+        // attempt.
         found.add(ask(&mut client, home, options.maxitems).await?);
     }
     Ok(output.answer(&render(&pattern, home.as_deref(), &found))?)
@@ -76,13 +77,13 @@ async fn ask(client: &mut Client, pattern: &str, max_items: u32) -> Result<Found
 }
 
 impl Found {
-    /// What is said of other queues, too.
+    /// Merges in the results for another pattern.
     fn add(&mut self, other: Self) {
         self.rows.extend(other.rows);
         self.end.shown += other.end.shown;
         self.end.total += other.end.total;
         for source in other.disabled {
-            // One pattern may be about both.
+            // One rule may match the queues of both patterns.
             if !self.disabled.contains(&source) {
                 self.disabled.push(source);
             }
@@ -91,17 +92,18 @@ impl Found {
     }
 }
 
-/// Who asks about a domain means all of its mail.
+/// Extends a bare domain to `DOMAIN/*`, so that it matches all virtual MTAs.
 pub(crate) fn of_all_vmtas(pattern: String) -> String {
     if pattern.contains('/') { pattern } else { pattern + "/*" }
 }
 
-/// `home` are the queues that have the mail of the domain, if they are not its own.
+/// Renders the explanation. `home` is the pattern of the shared queues that hold the domain's mail,
+/// if any.
 fn render(pattern: &str, home: Option<&str>, found: &Found) -> Answer {
     let Found { rows, end, .. } = found;
     let domain = pattern.split('/').next().unwrap_or_default();
     let mut text = home.map_or_else(String::new, |home| {
-        format!("{domain} has its mail in {home}, with that for other domains.\n")
+        format!("Mail for {domain} is in {home}, shared with other domains.\n")
     });
     text.extend(rows.iter().map(|row| story(row, domain, found)));
     if rows.is_empty() {
@@ -118,7 +120,7 @@ fn render(pattern: &str, home: Option<&str>, found: &Found) -> Answer {
     Answer::data(text, data)
 }
 
-/// Where to look for mail that is not in these queues.
+/// The text for when no queue matches, with a hint to search the accounting files.
 fn nothing(pattern: &str, domain: &str) -> String {
     if domain.contains('*') {
         return format!("No mail waits in {pattern}.\n");
@@ -129,11 +131,11 @@ fn nothing(pattern: &str, domain: &str) -> String {
     )
 }
 
-/// What is known of a queue that has mail for `asked`.
+/// Explains the state of one queue that holds mail for the domain `asked`.
 fn story(row: &QueueRow, asked: &str, found: &Found) -> String {
     let queue = plain(&row.name);
     let mut text = format!("{queue}: {} recipient(s) wait", row.recipients);
-    // An older node does not say for what.
+    // An older node does not report what the recipients are waiting for.
     if !row.waiting_for.is_empty() {
         text.push_str(&format!(" {}", plain(&row.waiting_for)));
     }
@@ -170,7 +172,8 @@ fn story(row: &QueueRow, asked: &str, found: &Found) -> String {
     text
 }
 
-/// The queue as `resolve` takes it: many domains may have it, each with servers of its own.
+/// The queue name to pass to `resolve`. A rollup queue serves many domains, each with its own MX
+/// hosts, so its name is replaced by the requested domain.
 fn resolvable(queue: &str, asked: &str) -> Option<String> {
     let (domain, vmta) = queue.split_once('/')?;
     let domain = if domain.ends_with(shared_queue::ROLLUP) { asked } else { domain };
@@ -178,18 +181,18 @@ fn resolvable(queue: &str, asked: &str) -> Option<String> {
     is_one.then(|| format!("{domain}/{vmta}"))
 }
 
-/// Source addresses that this queue must not use.
+/// The source addresses that are disabled for this queue.
 fn disabled<'a>(row: &QueueRow, found: &'a Found) -> impl Iterator<Item = &'a DisabledSource> {
     found.disabled.iter().filter(move |one| means(&one.queues, &row.name))
 }
 
-/// Does a pattern of queues mean this one? It has both parts, as the node has written it.
+/// Whether `pattern` matches `queue`. Patterns from the node always have the form `DOMAIN/VMTA`.
 fn means(pattern: &str, queue: &str) -> bool {
     let parts = pattern.split_once('/').zip(queue.split_once('/'));
     parts.is_some_and(|((domain, vmta), (of, by))| matches(domain, of) && matches(vmta, by))
 }
 
-/// Limits of this queue that let a node open no more connections, or do nothing at all.
+/// The queue's limits of which a node has used all its connections or has no share at all.
 fn reached<'a>(row: &QueueRow, found: &'a Found) -> impl Iterator<Item = &'a LimitRow> {
     let full = |limit: &LimitRow| {
         let connections = limit.period_ms == 0 && limit.used > 0 && limit.used >= limit.granted;
@@ -250,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn every_obstacle_is_a_line_with_its_command() {
+    fn every_obstacle_is_shown_with_its_command() {
         let expected = "\
 yahoo.com/v1: 12 recipient(s) wait until the queue is tried again at 12:00: mtactl schedule
     last error : 421 ?busy
@@ -272,7 +275,7 @@ yahoo.com/v1: 12 recipient(s) wait until the queue is tried again at 12:00: mtac
     }
 
     #[test]
-    fn no_server_is_looked_for_where_an_operator_is_waited_for() {
+    fn resolve_is_not_suggested_for_a_queue_on_hold() {
         let mut held = found();
         for (on_hold, expected) in [(false, true), (true, false)] {
             held.rows[0].on_hold = on_hold;
@@ -282,7 +285,7 @@ yahoo.com/v1: 12 recipient(s) wait until the queue is tried again at 12:00: mtac
     }
 
     #[test]
-    fn mail_that_is_not_there_is_looked_for_in_the_files() {
+    fn without_queued_mail_the_accounting_files_are_suggested() {
         assert_eq!(of_all_vmtas("yahoo.com".into()), "yahoo.com/*");
         assert_eq!(of_all_vmtas("yahoo.com/v".into()), "yahoo.com/v");
         let none = Found { rows: vec![], end: ListEnd::default(), ..found() };
@@ -292,7 +295,7 @@ yahoo.com/v1: 12 recipient(s) wait until the queue is tried again at 12:00: mtac
     }
 
     #[test]
-    fn the_queue_that_has_the_mail_of_a_domain_is_told_about() {
+    fn the_shared_queue_of_a_domain_is_included() {
         let home = Some("yahoo.rollup/*");
         let mut shared = found();
         shared.rows[0].name = "yahoo.rollup/v1".into();
@@ -300,11 +303,11 @@ yahoo.com/v1: 12 recipient(s) wait until the queue is tried again at 12:00: mtac
         all.add(shared);
         assert_eq!((all.rows.len(), all.end.total, all.disabled.len()), (1, 3, 2));
         let text = human(&render("aol.com/*", home, &all));
-        let first = "aol.com has its mail in yahoo.rollup/*, with that for other domains.\n\
-                     yahoo.rollup/v1: 12 recipient(s) wait ";
+        let first = "Mail for aol.com is in yahoo.rollup/*, shared with other domains.\nyahoo.rollup/v1: \
+             12 recipient(s) wait ";
         assert!(text.starts_with(first), "{text}");
         assert!(text.contains("mtactl resolve aol.com/v1 --connect"), "{text}");
         let text = human(&render("yahoo.rollup/*", None, &all));
-        assert!(!text.contains("mtactl resolve"), "it has no exchangers: {text}");
+        assert!(!text.contains("mtactl resolve"), "a rollup name has no MX records: {text}");
     }
 }

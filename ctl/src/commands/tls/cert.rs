@@ -1,4 +1,4 @@
-//! `cert show` and `cert reload`.
+//! The `cert show` and `cert reload` commands.
 
 use std::fmt::Write as _;
 
@@ -15,13 +15,14 @@ use crate::format::{plain, time, time_zoned};
 use crate::missing;
 use crate::output::{Answer, Output};
 
-/// What to do with certificates.
+/// Subcommands of `cert`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cert {
     /// Show the certificates in use on every node: chain, names, expiry, where they are used
     #[command(after_help = SHOW_EXAMPLES)]
     Show,
-    /// Read certificate files again on every node; with a fault in any, that node keeps the old ones
+    /// Reload certificate files on every node; a node that finds an error keeps its old
+    /// certificates
     #[command(after_help = RELOAD_EXAMPLES)]
     Reload,
 }
@@ -31,14 +32,14 @@ const SHOW_EXAMPLES: &str = "Examples:
   mtactl --local cert show
   mtactl --json cert show | jq '.data.node[].certificate[] | {file, daysLeft}'
 
-A node that could not use files as they are now says so below its certificates.";
+If a node could not load the current files, the error is shown below its certificates.";
 
 const RELOAD_EXAMPLES: &str = "Examples:
   mtactl cert reload
   mtactl --local cert reload
 
-Files that change are read within seconds without it. Sessions in progress are not touched. Exit
-code 1 when a node keeps the old ones.";
+Changed files are reloaded within seconds even without this command. Open sessions are not
+affected. The exit code is 1 if a node keeps its old certificates.";
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -62,7 +63,8 @@ fn shown(reply: &CertShowReply) -> Answer {
     Answer::data(text, json!({"node": nodes, "missing": missing}))
 }
 
-/// Writing into a string does not fail.
+/// Appends an indented line with a label and a value. Errors are ignored because writing to a
+/// `String` cannot fail.
 macro_rules! line {
     ($text:expr, $name:expr, $($arg:tt)*) => {{
         let _ = write!($text, "    {:<12} ", $name);
@@ -80,13 +82,13 @@ fn node_text(node: &CertNode) -> String {
     }
     if !node.refused.is_empty() {
         let (at, why) = (time(node.refused_ms), plain(&node.refused));
-        let _ = writeln!(text, "  not used since {at}, the old ones stay: {why}");
+        let _ = writeln!(text, "  reload failed at {at}, keeping the old certificates: {why}");
     }
     text
 }
 
 fn certificate_text(text: &mut String, certificate: &Certificate, now_ms: u64) {
-    let file = if certificate.file.is_empty() { "made by the cluster" } else { &certificate.file };
+    let file = if certificate.file.is_empty() { "issued by the cluster" } else { &certificate.file };
     let _ = writeln!(text, "  {}", plain(file));
     line!(text, "used by", "{}", plain(&certificate.uses.join(", ")));
     if let Some(leaf) = &certificate.leaf {
@@ -114,7 +116,7 @@ fn certificate_text(text: &mut String, certificate: &Certificate, now_ms: u64) {
     }
 }
 
-/// Whole days, as people count them.
+/// Whole days until the certificate expires, rounded down. Negative once it has expired.
 fn days_left(link: &CertificateLink, now_ms: u64) -> i64 {
     let ms = |at: u64| i64::try_from(at).unwrap_or(i64::MAX);
     (ms(link.until_ms) - ms(now_ms)).div_euclid(DAY_MS)
@@ -157,7 +159,7 @@ async fn reload(mut client: Client, output: &Output) -> Done {
     let refused = reply.nodes.iter().any(|node| !node.refused.is_empty());
     let answer = reloaded(&reply);
     if refused {
-        return Err(output.found(&answer, "Some certificates could not be used."));
+        return Err(output.found(&answer, "Some certificates could not be loaded."));
     }
     missing::told(output, answer, &reply.missing)
 }
@@ -166,7 +168,7 @@ fn reloaded(reply: &CertReloadReply) -> Answer {
     let text = |node: &CertReloaded| {
         let result = match node.refused.as_str() {
             "" => "in use".to_owned(),
-            why => format!("the old ones stay: {}", plain(why)),
+            why => format!("keeping the old certificates: {}", plain(why)),
         };
         let mut text = format!("n{}: {result}\n", node.node);
         for warning in &node.warnings {
@@ -179,7 +181,7 @@ fn reloaded(reply: &CertReloadReply) -> Answer {
     Answer {
         text: reply.nodes.iter().map(text).collect(),
         data: json!({"node": nodes, "missing": missing::data(&reply.missing)}),
-        message: "Certificates are read again.".to_owned(),
+        message: "Certificates reloaded.".to_owned(),
     }
 }
 
@@ -224,7 +226,7 @@ mod tests {
             "(39 days left)\n",
             "    chain        /CN=middle until ",
             "    warning      the certificate is not for mx2.example\n",
-            "the old ones stay: mail.pem: damaged\n",
+            "keeping the old certificates: mail.pem: damaged\n",
         ] {
             assert!(text.contains(part), "no {part:?} in\n{text}");
         }
@@ -234,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_keeps_the_old_ones_says_why() {
+    fn a_failed_reload_is_shown_with_its_reason() {
         let node = |node: u64, refused: &str| CertReloaded {
             node,
             refused: refused.to_owned(),
@@ -245,6 +247,6 @@ mod tests {
             missing: Vec::new(),
         };
         let text = human(&reloaded(&reply));
-        assert!(text.starts_with("n1: in use\nn2: the old ones stay: x.pem: damaged\n"), "{text}");
+        assert!(text.starts_with("n1: in use\nn2: keeping the old certificates: x.pem: damaged\n"), "{text}");
     }
 }

@@ -1,4 +1,4 @@
-//! `sts`: MTA-STS policies.
+//! The `sts` commands, which manage cached MTA-STS policies.
 
 use clap::Subcommand;
 use convoy_proto::admin::{
@@ -13,25 +13,25 @@ use crate::format::{time, time_zoned};
 use crate::output::{Answer, Output};
 use crate::table::{Align, Table};
 
-/// What to do with MTA-STS policies.
+/// Subcommands of `sts`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Sts {
-    /// Policies that the nodes keep; with a domain its text too
+    /// List the cached policies; with a domain, also print its policy text
     #[command(after_help = "Examples:\n  mtactl sts show\n  mtactl sts show example.com")]
     Show {
-        /// One domain
+        /// Only this domain
         domain: Option<String>,
     },
     /// Fetch the policy of a domain now
     #[command(after_help = "Examples:\n  mtactl sts refresh example.com")]
     Refresh {
-        /// Which domain
+        /// Domain whose policy to fetch
         domain: String,
     },
-    /// Forget the policy of a domain, or all with '*'; the next mail fetches it again
+    /// Remove a domain's cached policy, or all with '*'; the next delivery fetches it again
     #[command(after_help = "Examples:\n  mtactl sts forget example.com\n  mtactl sts forget '*'")]
     Forget {
-        /// Which domain; '*' for all
+        /// Domain whose policy to remove; '*' for all
         domain: String,
     },
 }
@@ -43,7 +43,7 @@ pub(crate) async fn run(mut client: Client, output: &Output, what: Sts) -> Done 
             let request = StsPoliciesRequest { domain: one.clone() };
             let reply = client.sts_policies(request).await?.into_inner();
             if !one.is_empty() && reply.policies.is_empty() {
-                return Err(Error::Local(format!("no MTA-STS policy of {one} is kept")));
+                return Err(Error::Local(format!("no MTA-STS policy is cached for {one}")));
             }
             render(&reply, !one.is_empty())
         }
@@ -52,7 +52,7 @@ pub(crate) async fn run(mut client: Client, output: &Output, what: Sts) -> Done 
             let reply = client.sts_refresh(request).await?.into_inner();
             match reply.policy {
                 Some(policy) => one(&policy),
-                None => Answer::message(format!("{domain} announces no MTA-STS policy.")),
+                None => Answer::message(format!("{domain} publishes no MTA-STS policy.")),
             }
         }
         Sts::Forget { domain } => {
@@ -67,7 +67,7 @@ pub(crate) async fn run(mut client: Client, output: &Output, what: Sts) -> Done 
     Ok(output.answer(&answer)?)
 }
 
-/// The values of a field of a policy's text.
+/// All values of the field `name` in a policy's text.
 fn values<'a>(policy: &'a StsPolicy, name: &str) -> Vec<&'a str> {
     let field = |line: &'a str| {
         let (known, value) = line.split_once(": ")?;
@@ -97,7 +97,7 @@ fn render(reply: &StsPoliciesReply, whole: bool) -> Answer {
     }
     let data = json!({"policy": reply.policies.iter().map(data).collect::<Vec<_>>()});
     match reply.policies.as_slice() {
-        [] => Answer::data("No MTA-STS policy is kept.\n".to_owned(), data),
+        [] => Answer::data("No MTA-STS policy is cached.\n".to_owned(), data),
         [only] if whole => Answer::data(table.text() + "\n" + &only.text + "\n", data),
         _ => Answer::data(table.text(), data),
     }
@@ -125,7 +125,7 @@ mod tests {
     use crate::output::human;
 
     #[test]
-    fn policies_are_a_table_and_one_is_shown_with_its_text() {
+    fn policies_are_listed_and_a_single_one_is_shown_with_its_text() {
         let policy = StsPolicy {
             domain: "example.com".to_owned(),
             id: "7".to_owned(),
@@ -142,6 +142,6 @@ example.com  enforce  7                        a.b *.c
         assert_eq!(human(&one(&policy)), format!("{table}\n{}\n", policy.text));
         assert_eq!(data(&policy)["mx"], json!(["a.b", "*.c"]));
         let none = human(&render(&StsPoliciesReply::default(), false));
-        assert_eq!(none, "No MTA-STS policy is kept.\n");
+        assert_eq!(none, "No MTA-STS policy is cached.\n");
     }
 }

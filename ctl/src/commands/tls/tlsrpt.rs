@@ -1,4 +1,4 @@
-//! `tlsrpt`: TLS reports (RFC 8460), received and sent.
+//! The `tlsrpt` commands, which show received and sent TLS reports (RFC 8460).
 
 use std::fmt::Display;
 use std::fs::File;
@@ -21,24 +21,24 @@ use crate::moment;
 use crate::output::{Answer, Output};
 use crate::table::{Align, Table};
 
-/// What to do with TLS reports.
+/// Subcommands of `tlsrpt`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Tlsrpt {
-    /// Print a report that was received: a mail, a .json.gz or a .json
+    /// Print a received report from a mail message, a .json.gz or a .json file
     #[command(after_help = "Examples:\n  mtactl tlsrpt show report.eml\n  mtactl tlsrpt show \
-                            'google.com!example.com!1795478400!1795564799!001.json.gz'\n  \
-                            mtactl --json tlsrpt show - < report.json\n\nNo node is asked.")]
+         'google.com!example.com!1795478400!1795564799!001.json.gz'\n  mtactl --json tlsrpt show \
+         - < report.json\n\nThe file is read locally, without contacting a node.")]
     Show {
-        /// The file; - reads standard input
+        /// File with the report; - for standard input
         #[arg(default_value = "-")]
         file: PathBuf,
     },
-    /// What was counted, by UTC day and domain, and what became of each report
+    /// List session counts by UTC day and domain, with the status of each report
     #[command(after_help = "Examples:\n  mtactl tlsrpt list\n  mtactl tlsrpt list example.com")]
     List {
-        /// One domain
+        /// Only this domain
         domain: Option<String>,
-        /// Rows shown; 0 means as many as fit
+        /// Maximum number of rows to show; 0 shows as many as fit in one reply
         #[arg(long, value_name = "N", default_value_t = 100)]
         maxitems: u64,
     },
@@ -46,9 +46,9 @@ pub(crate) enum Tlsrpt {
     #[command(after_help = "Examples:\n  mtactl tlsrpt preview example.com\n  mtactl tlsrpt \
                             preview example.com --day 2026-11-24")]
     Preview {
-        /// Which domain
+        /// Domain whose report to print
         domain: String,
-        /// Another UTC day than today: 1d for yesterday, or 2026-11-24
+        /// UTC day, if not today: 1d for yesterday, or 2026-11-24
         #[arg(long, value_name = "DAY", value_parser = moment::day)]
         day: Option<Date>,
     },
@@ -73,7 +73,7 @@ pub(crate) async fn run(mut client: Client, output: &Output, what: Tlsrpt) -> Do
     }
 }
 
-/// Days since 1970.
+/// Converts a date to days since 1970.
 fn days_of(date: Date) -> u32 {
     let since = date.since(Date::constant(1970, 1, 1)).map(|span| span.get_days());
     since.ok().and_then(|days| u32::try_from(days).ok()).unwrap_or(0)
@@ -85,7 +85,7 @@ pub(crate) fn date_of(day: u32) -> String {
     at.strftime("%Y-%m-%d").to_string()
 }
 
-/// Prints a report in a file.
+/// Prints the report that a file contains.
 pub(crate) fn show(output: &Output, file: &Path) -> Done {
     let report = if file == Path::new("-") {
         read(file, std::io::stdin().lock())?
@@ -250,14 +250,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_report_is_named() {
+    fn an_invalid_report_fails_with_the_file_name() {
         let hostile = "Content-Type: message/rfc822\r\n\r\n".repeat(500_000);
         let error = read(Path::new("report.eml"), hostile.as_bytes()).unwrap_err().to_string();
         assert!(error.starts_with("report.eml: this mail has more than "), "{error}");
     }
 
     #[test]
-    fn days_are_listed_with_what_became_of_them() {
+    fn days_are_listed_with_their_report_status() {
         let day = |state: TlsReportState, outcome: &str| TlsReportDay {
             day: 20_782,
             domain: "d.test".to_owned(),

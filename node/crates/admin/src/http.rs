@@ -1,5 +1,5 @@
-//! HTTP/1.1 for `health-listener` and the web monitor: accepts connections within bounds, and hands
-//! on their requests. Content is read for sites that want some, of posts alone.
+//! A minimal HTTP/1.1 server for `health-listener` and the web monitor, with limits on connections,
+//! time and size. A request body is read only for POST, and only if the site accepts one.
 
 use std::convert::Infallible;
 use std::io;
@@ -25,65 +25,65 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tracing::warn;
 
-/// Connections at the same time; whoever comes then waits.
+/// Maximum number of concurrent connections from known clients. Further ones wait.
 const MAX_CONNECTIONS: usize = 64;
-/// The same of clients that are not expected; whoever comes then is not heard.
+/// Maximum number of concurrent connections from unknown clients. Further ones are closed.
 const MAX_STRANGERS: usize = 16;
-/// A request's head has to come within this time, and a connection idles no longer.
+/// Timeout for receiving a request's head, which also limits how long a connection may idle.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// A connection is closed after this time, however busy: its place is for others as well.
+/// Maximum lifetime of a connection, even a busy one, so that its slot is freed for other clients.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
-/// Most bytes of a request's head.
+/// Maximum size of a request's head.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
-/// Pause after accepting failed, for instance for want of file descriptors.
+/// Delay after a failed accept, for example when file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// The first byte of a TLS handshake; no method begins with it.
+/// The first byte of a TLS handshake. No HTTP method begins with it.
 const HANDSHAKE: u8 = 0x16;
 
 pub(crate) const PLAIN: &str = "text/plain; charset=utf-8";
 
-/// What a client gets.
+/// An HTTP response with its complete body.
 pub(crate) type Answer = Response<Full<Bytes>>;
 
-/// A request, and who made it.
+/// An HTTP request and the client that made it.
 pub(crate) struct Asked {
     pub(crate) client: IpAddr,
     pub(crate) encrypted: bool,
     pub(crate) method: Method,
     pub(crate) uri: Uri,
     pub(crate) headers: HeaderMap,
-    /// What was posted, where the site wants it. None when that was too much, or broke off.
+    /// The POST body, if the site accepts one. `None` if it was too large or incomplete.
     pub(crate) content: Option<Bytes>,
 }
 
-/// What a listener serves.
+/// The request handler of a listener.
 pub(crate) trait Site: Send + Sync + 'static {
-    /// How the log calls it.
+    /// The site's name in log messages.
     const NAME: &'static str;
-    /// Whose file descriptors its connections take.
+    /// The file descriptor budget that its connections are charged to.
     const CONSUMER: Consumer = Consumer::Web;
-    /// Most bytes that are posted to it; 0 reads none.
+    /// Maximum size of a POST body. With 0, bodies are not read.
     const CONTENT_MAX: usize = 0;
 
-    /// Is this client expected? The others have places of their own, so that they cannot take all of
-    /// them.
+    /// Whether the client is known. Unknown clients have a separate connection limit, so that they
+    /// cannot use up all slots.
     fn knows(&self, _client: IpAddr) -> bool {
         true
     }
 
-    /// For clients that begin with a handshake.
+    /// The TLS configuration for clients that begin with a handshake, if the site offers TLS.
     fn tls(&self) -> Option<Arc<ServerConfig>> {
         None
     }
 
-    /// Hears how the handshake of a client ended.
+    /// Called with the result of a client's TLS handshake.
     fn shook_hands(&self, _client: IpAddr, _ended: Result<&ServerConnection, &io::Error>) {}
 
-    /// Answers one request.
+    /// Handles one request.
     fn answer(&self, asked: Asked) -> impl Future<Output = Answer> + Send;
 }
 
-/// A listener at work; it ends when this is dropped.
+/// A running HTTP listener. It stops when dropped.
 #[derive(Debug)]
 pub(crate) struct Listener {
     address: SocketAddr,
@@ -91,7 +91,7 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    /// Serves those who come to `socket`. To be called within the multi-thread runtime.
+    /// Starts serving `site` on `socket`. Must be called within the multi-thread runtime.
     ///
     /// # Errors
     ///
@@ -101,12 +101,12 @@ impl Listener {
         Ok(Self { address, task: tokio::spawn(accept(socket, site)) })
     }
 
-    /// Where it listens.
+    /// The local address of the listener.
     pub(crate) const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Ends, and returns when the address can be used again.
+    /// Stops the listener, and returns once the address can be bound again.
     pub(crate) async fn close(mut self) {
         self.task.abort();
         let _ended = (&mut self.task).await;
@@ -122,7 +122,7 @@ impl Drop for Listener {
 async fn accept<S: Site>(socket: TcpListener, site: Arc<S>) {
     let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let strangers = Arc::new(Semaphore::new(MAX_STRANGERS));
-    // Connections end with this task: the set is dropped with it.
+    // Dropping the set aborts all connections when this task ends.
     let mut connections = JoinSet::new();
     loop {
         let (stream, client) = match socket.accept().await {
@@ -148,14 +148,14 @@ async fn accept<S: Site>(socket: TcpListener, site: Arc<S>) {
         let Some(place) = place else { continue };
         let site = Arc::clone(&site);
         connections.spawn(async move {
-            // A client that speaks no HTTP, or is slow, is nobody's concern.
+            // Errors and timeouts caused by a slow or non-HTTP client are not worth logging.
             let _ended = timeout(CONNECTION_TIMEOUT, serve(stream, client, site)).await;
             drop(place);
         });
     }
 }
 
-/// Serves one connection: in TLS if it begins so and there is a certificate.
+/// Serves one connection, with TLS if the client starts a handshake and the site has a certificate.
 async fn serve<S: Site>(stream: TcpStream, client: IpAddr, site: Arc<S>) {
     let Some(config) = site.tls() else { return speak(stream, (client, false), site).await };
     let mut first = [0];
@@ -202,7 +202,7 @@ async fn read(body: Incoming, most: usize) -> Option<Bytes> {
     Some(read.to_bytes())
 }
 
-/// An answer that nobody is to keep.
+/// Builds a response that must not be cached.
 pub(crate) fn reply(status: StatusCode, kind: &'static str, text: String) -> Answer {
     let mut reply = Response::new(Full::new(Bytes::from(text)));
     *reply.status_mut() = status;

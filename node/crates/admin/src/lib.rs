@@ -1,8 +1,9 @@
-//! Administration: the gRPC service behind `mtactl`, counters and recent events.
+//! Administration: the gRPC service behind `mtactl`, with traffic counters and recent events.
 //!
-//! Owns the monitor's windows and nothing else: it asks the queue's [`Inspect`] door and the
-//! traits in [`ports`], and turns what they say into typed replies. It refuses what would be
-//! unbounded: lists are streamed page by page, operations are cut into entries of bounded size.
+//! Its only state is the monitor's sliding windows. Everything else comes from the queue's
+//! [`Inspect`] trait and the traits in [`ports`], and is converted into typed replies. All work is
+//! bounded: lists are streamed page by page, and operations are split into log entries of bounded
+//! size.
 //!
 //! [`Inspect`]: crate::queue::door::Inspect
 

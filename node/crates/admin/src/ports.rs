@@ -1,5 +1,5 @@
-//! What administration asks of the other modules. The runtime implements these traits by asking
-//! the owners; tests bring doubles.
+//! The admin service's dependencies on other modules, as traits (ports). The runtime implements
+//! them by delegating to the owning modules; tests use doubles.
 
 mod accounting;
 mod bootstrap;
@@ -34,208 +34,214 @@ use crate::node::sampler::Monitor;
 use crate::node::window::Tally;
 use crate::tls::certificates::CertificatePort;
 
-/// All that administration asks.
+/// All dependencies of the admin service.
 pub struct Ports {
-    /// The queue.
+    /// Inspection of the queue, and operations on it.
     pub queue: Arc<dyn Inspect>,
-    /// Reception.
+    /// Statistics of inbound mail.
     pub ingress: Arc<dyn IngressPort>,
-    /// Delivery.
+    /// Statistics and control of delivery.
     pub delivery: Arc<dyn DeliveryPort>,
-    /// Whole partitions and groups.
+    /// Audits of whole partitions and groups.
     pub examine: Arc<dyn Examine>,
-    /// The cluster.
+    /// Cluster membership and leadership.
     pub cluster: Arc<dyn ClusterPort>,
-    /// Accounting.
+    /// Accounting status and files.
     pub accounting: Arc<dyn AccountingPort>,
-    /// The runtime.
+    /// The node's status, configuration and lifecycle.
     pub runtime: Arc<dyn RuntimePort>,
-    /// Certificates.
+    /// The certificates in use.
     pub certificates: Arc<dyn CertificatePort>,
-    /// Making a cluster.
+    /// Cluster bootstrap, join tokens and operator credentials.
     pub founding: Arc<dyn FoundingPort>,
-    /// Encryption towards other domains.
+    /// MTA-STS policies and TLS reports for outbound mail.
     pub tls: Arc<dyn TlsPort>,
     /// The resolver that delivery uses.
     pub dns: Arc<dyn Resolve>,
-    /// Filled by [`super::monitor::run`].
+    /// The traffic windows, updated by [`super::monitor::run`].
     pub monitor: Arc<Monitor>,
-    /// What the meta group knows: the versions of the shared configuration.
+    /// The meta group's state, such as the versions of the shared configuration.
     pub meta: Arc<dyn Meta>,
-    /// The way to other nodes.
+    /// Connections to the other nodes.
     pub peers: Arc<dyn Peers>,
 }
 
-/// Why something was not done, in a sentence for the operator.
+/// Why a request was not carried out. Each variant holds a message for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// It cannot be done: the reason lies in the request or the configuration.
+    /// The request cannot succeed, because of its content or the configuration.
     #[error("{0}")]
     Refused(String),
-    /// It can be done later, or on another node.
+    /// The request may succeed later, or on another node.
     #[error("{0}")]
     Unavailable(String),
-    /// It was tried and failed.
+    /// The request was attempted and failed.
     #[error("{0}")]
     Failed(String),
 }
 
-/// Connections of one direction.
+/// Connection counts for one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConnectionFigures {
-    /// Open now.
+    /// Connections that are open now.
     pub current: u64,
-    /// Most since the start or the last reset.
+    /// The peak since startup or the last reset.
     pub top: u64,
 }
 
-/// Reception.
+/// Statistics of inbound mail.
 pub trait IngressPort: Send + Sync + 'static {
-    /// Accepted since the start; only grows.
+    /// Mail accepted since startup. Never decreases.
     fn accepted(&self) -> Tally;
 
-    /// Connections from clients.
+    /// Inbound connections.
     fn connections(&self) -> ConnectionFigures;
 
-    /// Handshakes with clients since the start; only grows.
+    /// Inbound TLS handshakes since startup. Never decreases.
     fn tls_since_start(&self) -> TlsTally;
 
-    /// Lets `top` begin again at `current`.
+    /// Resets the peak connection count to the current count.
     fn reset_top(&self);
 }
 
-/// A limit of the cluster that is in use here.
+/// The state on this node of a cluster-wide limit that it uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LimitFigures {
-    /// The directive.
+    /// The directive that sets the limit.
     pub name: String,
-    /// Which queue. Its domain is `*` for all queues of a virtual MTA; its virtual MTA is `*`, and its
-    /// domain a host, for all queues that send there.
+    /// The queue that the limit applies to. `*/VMTA` stands for all queues of a virtual MTA, and
+    /// `HOST/*` for all queues that send to that host.
     pub queue: QueueName,
-    /// The source address, if it is about one.
+    /// The source address, if the limit applies to one.
     pub source: String,
-    /// As configured.
+    /// The configured value for the whole cluster.
     pub limit: u64,
-    /// Period of a rate; zero for connections.
+    /// The period of a rate limit; zero for a connection limit.
     pub period: Duration,
-    /// What this node may use of it.
+    /// This node's share of the limit.
     pub granted: u64,
-    /// Connections that are open here.
+    /// Connections that are open on this node.
     pub used: u64,
-    /// How long it is until the next event of a rate may happen here.
+    /// Time until a rate limit allows the next event on this node.
     pub wait: Duration,
-    /// The node that shares it out.
+    /// The node that grants the shares.
     pub coordinator: Option<NodeId>,
-    /// How this node stands to it.
+    /// How this node obtained its share.
     pub state: proto::LimitState,
 }
 
-/// A host to look at.
+/// A request to probe one host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Visit {
-    /// Whose settings hold.
+    /// The queue whose settings apply.
     pub queue: QueueName,
-    /// Its name, or address.
+    /// The host's name or IP address.
     pub host: String,
-    /// Where to connect.
+    /// The address to connect to.
     pub address: SocketAddr,
-    /// The domain whose mail exchanger it is.
+    /// The domain for which the host is an MX, if any.
     pub domain: Option<String>,
-    /// Connect to it.
+    /// Whether to connect to the host.
     pub connect: bool,
-    /// Look at TLSA records even if the settings do not.
+    /// Whether to check TLSA records even if the settings do not enable DANE.
     pub use_dane: bool,
-    /// Look at the MTA-STS policy even if the settings do not.
+    /// Whether to check the MTA-STS policy even if the settings do not enable it.
     pub use_mta_sts: bool,
 }
 
-/// Delivery.
+/// Statistics and control of delivery.
 pub trait DeliveryPort: Send + Sync + 'static {
-    /// Delivered since the start; only grows.
+    /// Mail delivered since startup. Never decreases.
     fn delivered(&self) -> Tally;
 
-    /// What came of attempts since the start; only grows.
+    /// Results of delivery attempts since startup. Never decreases.
     fn attempts(&self) -> Attempts;
 
-    /// What became of recipients within [`LATELY`](crate::message::attempts::LATELY), by queue. Where
-    /// there are too many queues, the rest of a virtual MTA is counted as `*/VMTA`.
+    /// Results of recipients within the last [`LATELY`](crate::message::attempts::LATELY), by
+    /// queue. If there are too many queues, the remaining ones of a virtual MTA are counted as
+    /// `*/VMTA`.
     fn lately(&self) -> Vec<(QueueName, Outcomes)>;
 
-    /// Connections to other servers.
+    /// Outbound connections.
     fn connections(&self) -> ConnectionFigures;
 
-    /// Lets `top` begin again at `current`.
+    /// Resets the peak connection count to the current count.
     fn reset_top(&self);
 
-    /// Queues that delivery knows something about.
+    /// The delivery activity of each queue that has any.
     fn activity(&self) -> HashMap<QueueName, Activity>;
 
-    /// Is nothing of the queue due, now or later? Its recipients are held then, or their job is paused.
+    /// Whether no recipient of the queue is due, now or later, because all are held or their job is
+    /// paused.
     fn is_on_hold(&self, queue: &QueueName) -> bool;
 
-    /// Lines of the queue's next connection, from its start to its end; the channel is bounded,
-    /// and lines that the reader is too slow for are dropped. Dropping the receiver ends it.
+    /// Streams the SMTP transcript of the queue's next connection, from start to end. The channel
+    /// is bounded, and lines are dropped if the reader is too slow. Dropping the receiver ends the
+    /// trace.
     fn trace(&self, queue: QueueName) -> Result<mpsc::Receiver<(Timestamp, String)>, Refusal>;
 
-    /// Looks at a host as mail would find it, and sends nothing. Dropping the receiver ends it.
+    /// Probes a host as a delivery would, without sending mail. Dropping the receiver ends the
+    /// probe.
     fn visit(&self, visit: Visit) -> mpsc::Receiver<proto::ResolveStep>;
 
-    /// What happened with TLS lately.
+    /// Recent outbound TLS statistics.
     fn tls(&self) -> TlsLately;
 
-    /// What happened with TLS since the start; only grows.
+    /// Outbound TLS counters since startup. They never decrease.
     fn tls_since_start(&self) -> TlsTally;
 
-    /// DKIM signatures made since the start, and those that were asked for and not made.
+    /// DKIM signatures since startup: those made, and those requested but not made.
     fn signatures(&self) -> (u64, u64);
 
-    /// Hosts whose TLS is broken that this node alone knows of.
+    /// Hosts with broken TLS that only this node has recorded.
     fn broken_tls(&self) -> Vec<BrokenHost>;
 
-    /// Forgets those of a name or address, `*` for all; gives how many.
+    /// Clears the broken-TLS records for a host name or address, or all of them for `*`. Returns
+    /// how many were cleared.
     fn forget_broken_tls<'a>(&'a self, word: &'a str) -> BoxFuture<'a, u64>;
 
-    /// Limits of the cluster that are in use here, by name.
+    /// The cluster-wide limits in use on this node, by name.
     fn limits(&self) -> Vec<LimitFigures>;
 
-    /// The queue that has the mail of another one: many domains have one together by `queue-to` or by
-    /// their exchangers. While name servers do not answer, it is what is known without them.
+    /// The queue that actually holds the mail for `queue`. Domains can share a queue through
+    /// `queue-to` or their MX hosts. While DNS is unavailable, the result uses only what is known
+    /// without it.
     fn home(&self, queue: QueueName) -> BoxFuture<'_, QueueName>;
 
-    /// Lets these recipients go on by other virtual MTAs, which take turns. Gives how many do: those that
-    /// are being sent stay.
+    /// Reroutes these recipients to the virtual MTAs in `to`, round-robin. Recipients in flight are
+    /// skipped. Returns how many were rerouted.
     fn reroute(&self, messages: Vec<(Locator, Vec<u16>)>, to: Vec<String>) -> BoxFuture<'_, u64>;
 
-    /// Tries the queue now, whatever it is waiting for but a pause.
+    /// Retries the queue now, whatever it is waiting for, unless it is paused.
     fn wake(&self, queue: QueueName);
 }
 
-/// The cluster.
+/// Cluster membership and leadership.
 pub trait ClusterPort: Send + Sync + 'static {
-    /// This node.
+    /// This node's id.
     fn me(&self) -> NodeId;
 
-    /// The cluster as it is known here. Without members while the node is alone.
+    /// This node's copy of the cluster state. It has no members on a standalone node.
     fn cluster(&self) -> Arc<Cluster>;
 
-    /// The other members, with the connections for calls to them; or why there is none.
+    /// The other members, each with a channel for calls or the reason why there is none.
     fn others(&self) -> Vec<(NodeId, Result<Channel, String>)>;
 
-    /// All groups as this node sees them.
+    /// This node's view of all Raft groups.
     fn groups(&self) -> Vec<GroupFigures>;
 
-    /// Hands the leadership of `group`, which this node leads, to `node`: sessions finish first.
-    /// Resolves when the other node leads.
+    /// Transfers the leadership of `group` from this node to `node`, after open sessions have
+    /// finished. Resolves when `node` leads.
     fn transfer(&self, group: GroupId, node: NodeId) -> BoxFuture<'_, Result<(), Refusal>>;
 
-    /// Drains a member, takes it back, or begins its removal.
+    /// Drains a member, returns it to service, or starts its removal.
     fn set_standing(&self, node: NodeId, standing: Standing) -> BoxFuture<'_, Result<(), Refusal>>;
 
-    /// Hands the groups that this node leads, and that another one should lead, to that one; gives
-    /// how many.
+    /// Transfers each group that this node leads to its preferred leader, if that is another node.
+    /// Returns how many were transferred.
     fn balance(&self) -> BoxFuture<'_, Result<u64, Refusal>>;
 
-    /// Lets the cluster write this format from now on, for good.
+    /// Makes the cluster write this format version from now on. This cannot be undone.
     fn raise_level(&self, level: u32) -> BoxFuture<'_, Result<(), Refusal>>;
 
     /// The `cluster-zone` in this node's configuration.
@@ -245,142 +251,144 @@ pub trait ClusterPort: Send + Sync + 'static {
     fn set_replication_factor(&self, to: ReplicationFactor) -> BoxFuture<'_, Result<(), Refusal>>;
 }
 
-/// Where the node is in its life.
+/// The lifecycle state of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RunState {
-    /// It has no configuration yet but its own part of a cluster's.
+    /// The node has only its local configuration, and is waiting for the shared one.
     Starting,
-    /// Accepting and sending.
+    /// The node accepts and sends mail.
     Running,
-    /// Handed over to other nodes on request.
+    /// The node has transferred its work to other nodes on request.
     Draining,
-    /// On the way out.
+    /// The node is shutting down.
     Stopping,
 }
 
-/// Facts about the node.
+/// A snapshot of the node's status.
 #[derive(Clone, Debug)]
 pub struct NodeFigures {
-    /// Which node.
+    /// The node's id.
     pub node: NodeId,
-    /// Its name in greetings.
+    /// The host name used in SMTP greetings.
     pub host_name: String,
-    /// `total-max-smtp-in`.
+    /// The inbound connection limit, `total-max-smtp-in`.
     pub most_inbound: u32,
-    /// `total-max-smtp-out`.
+    /// The outbound connection limit, `total-max-smtp-out`.
     pub most_outbound: u32,
-    /// When it was started.
+    /// When the node was started.
     pub started: Timestamp,
-    /// Where it is in its life.
+    /// The lifecycle state.
     pub state: RunState,
-    /// Does the store accept messages?
+    /// Backpressure from the store, which decides whether it accepts messages.
     pub pressure: Pressure,
     /// Free bytes on the spool's file system.
     pub free_bytes: u64,
-    /// Bytes of that file system in all.
+    /// Size in bytes of the spool's file system.
     pub size_bytes: u64,
-    /// Bytes of memory that the node has.
+    /// Bytes of memory in use by the node.
     pub memory_bytes: u64,
-    /// Bytes of memory that there are for it.
+    /// Bytes of memory available to the node.
     pub most_memory_bytes: u64,
-    /// All groups of this node.
+    /// All Raft groups of this node.
     pub partitions: Vec<proto::Partition>,
-    /// Connections by way of the node that has their source address.
+    /// Counters of connections tunnelled via the node that owns their source address.
     pub tunnels: proto::Tunnels,
-    /// Why it takes no mail now.
+    /// Why the node is not accepting mail, if it is not.
     pub refusing: Option<Unready>,
-    /// The damaged files that it has found.
+    /// The damaged files that the node has found.
     pub damage: Vec<Damage>,
 }
 
-/// What to check.
+/// The source of a configuration to check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckSource {
     /// The file that the node runs with.
     Running,
     /// Another file on the node.
     File(PathBuf),
-    /// A text.
+    /// Configuration text supplied by the client.
     Text(String),
 }
 
-/// The runtime.
+/// The node's status, configuration and lifecycle.
 pub trait RuntimePort: Send + Sync + 'static {
-    /// Facts about the node.
+    /// A snapshot of the node's status.
     fn figures(&self) -> NodeFigures;
 
     /// The running configuration.
     fn config(&self) -> Arc<Config>;
 
-    /// Settings in force for the queue `domain/vmta`.
+    /// The effective settings of the queue `domain/vmta`.
     fn settings(&self, domain: &str, vmta: &str) -> Result<proto::SettingsReply, Refusal>;
 
-    /// Reads the configuration again. With an error among the findings nothing changes.
+    /// Reloads the configuration. If any diagnostic is an error, nothing changes.
     fn reload(&self) -> BoxFuture<'_, Result<Vec<proto::Diagnostic>, Refusal>>;
 
-    /// Reads a configuration without putting it to use.
+    /// Checks a configuration without applying it.
     fn check(&self, source: CheckSource) -> BoxFuture<'_, Result<Vec<proto::Diagnostic>, Refusal>>;
 
-    /// Reads what is to be the shared configuration together with the node's own file, without
-    /// putting it to use.
+    /// Checks a proposed shared configuration together with the node's local file, without applying
+    /// it.
     fn verify(&self, shared: Bundle) -> BoxFuture<'_, Result<Vec<proto::Diagnostic>, Refusal>>;
 
     /// The version of the shared configuration that the node runs with.
     fn in_force(&self) -> watch::Receiver<InForce>;
 
-    /// Begins a new log file.
+    /// Starts a new log file.
     fn rotate_log(&self) -> BoxFuture<'_, Result<(), Refusal>>;
 
-    /// Stops accepting and hands all partitions over; the node goes on running.
+    /// Stops accepting mail and transfers the leadership of all partitions. The node keeps running.
     fn drain(&self) -> BoxFuture<'_, Result<proto::DrainReply, Refusal>>;
 
-    /// Takes that back, if it was asked for.
+    /// Ends a drain, if one was requested.
     fn undrain(&self);
 }
 
-/// What is known and reported of encryption towards other domains.
+/// MTA-STS policies and TLS reports for outbound mail.
 pub trait TlsPort: Send + Sync + 'static {
-    /// Fetches the MTA-STS policy of a domain now; none when it announces none.
+    /// Fetches a domain's MTA-STS policy now. Returns `None` if the domain publishes none.
     fn refresh_policy(&self, domain: String) -> BoxFuture<'_, Result<Option<StsPolicy>, Refusal>>;
 
-    /// The TLS report of a UTC day (since 1970) as it would be sent now, as JSON.
+    /// The JSON of the TLS report for a UTC day (counted from 1970), as it would be sent now.
     fn preview_report(&self, day: u32, domain: String) -> BoxFuture<'_, Result<String, Refusal>>;
 }
 
-/// Who leads a Raft group, as probes see it.
+/// The leadership of a Raft group, for health checks and metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
-    /// Which.
+    /// The group's id.
     pub group: GroupId,
-    /// The node that leads it, as far as it is known here; none also while this node leads it
-    /// without a quorum.
+    /// The leader as known to this node. Also `None` while this node leads the group without a
+    /// quorum.
     pub leader: Option<NodeId>,
-    /// This node leads it.
+    /// Whether this node leads the group.
     pub led: bool,
-    /// On the leader: nodes that the group can lose and go on. None for a group on one node.
+    /// On the leader, how many nodes the group can lose and still keep its quorum. `None` for a
+    /// group on a single node.
     pub spare: Option<usize>,
 }
 
-/// A certificate of this node.
+/// The expiry of one of this node's certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateFigures {
-    /// What it is for.
+    /// What the certificate is used for.
     pub name: String,
-    /// The end of its validity.
+    /// When the certificate expires.
     pub expires_at: Timestamp,
 }
 
-/// What probes ask besides.
+/// Additional state that health checks and metrics need.
 pub trait HealthPort: Send + Sync + 'static {
-    /// The groups that have a replica here, and others of which a leader is known.
+    /// The groups with a replica on this node, and other groups whose leader is known.
     fn groups(&self) -> Vec<Leadership>;
 
-    /// Has the cluster been told to do without this node?
+    /// Whether this node is being drained or removed from the cluster.
     fn leaving(&self) -> bool;
 
-    /// The certificates that this node shows to others.
+    /// The certificates that this node presents to its peers.
     fn certificates(&self) -> Vec<CertificateFigures>;
 
-    /// Recipients marked here since the start, as nobody knows what came of their last attempt.
+    /// Recipients marked on this node since startup because the result of their last attempt is
+    /// unknown.
     fn marked_unknown(&self) -> u64;
 }

@@ -1,4 +1,4 @@
-//! The service: one method per call, each a line that names the file where the work is done.
+//! The gRPC admin service. Each method only delegates to the module that implements the call.
 
 use std::sync::Arc;
 
@@ -18,14 +18,14 @@ use crate::rpc::fan_out::Scope;
 use crate::rpc::reply::{Reply, Stream, reply};
 use crate::tls::{certificates, mta_sts_tlsrpt, stats};
 
-/// The administration service of a node.
+/// The admin service of a node.
 #[derive(Clone)]
 pub struct Service {
     ports: Arc<Ports>,
 }
 
 impl Service {
-    /// A service that asks `ports`.
+    /// Creates the service on top of `ports`.
     #[must_use]
     pub const fn new(ports: Arc<Ports>) -> Self {
         Self { ports }

@@ -1,4 +1,4 @@
-//! Doubles of everything that administration asks, for tests.
+//! Test doubles for all dependencies of the admin service.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv4Addr};
@@ -41,7 +41,7 @@ use crate::node::window::Tally;
 use crate::ports::*;
 use crate::tls::certificates::{CertificateFacts, CertificatePort};
 
-/// A node without mail, in no cluster.
+/// The dependencies of a standalone node with no mail.
 pub(crate) fn ports(runtime: Arc<Runtime>) -> Ports {
     Ports {
         queue: Arc::new(Store::default()),
@@ -61,8 +61,8 @@ pub(crate) fn ports(runtime: Arc<Runtime>) -> Ports {
     }
 }
 
-/// Message number `n`, received at `at_ms`, to a@yahoo.com, b@gmail.com and, by way of vm1,
-/// c@yahoo.com; nothing was tried yet.
+/// Message number `n`, received at `at_ms`, for a@yahoo.com, b@gmail.com and (via vm1) c@yahoo.com.
+/// No delivery has been attempted.
 pub(crate) fn stored(n: u64, at_ms: u64) -> Stored {
     let recipient = |address: &str, queue: &str| Recipient {
         address: Address::parse(address).unwrap(),
@@ -120,7 +120,7 @@ impl Store {
         self.messages.lock().insert(stored.locator, stored);
     }
 
-    /// Rows of all deletions so far.
+    /// The accounting records of all deletions so far.
     pub(crate) fn rows(&self) -> Vec<Record> {
         let rows = |operation: &Operation| match operation {
             Operation::Delete { targets } => {
@@ -162,7 +162,7 @@ impl Store {
 
 impl Inspect for Store {
     fn queues(&self) -> Vec<(QueueName, QueueFigures)> {
-        // One entry per recipient: the service adds up.
+        // One entry per recipient, which the service must sum up.
         let mut figures = Vec::new();
         for stored in self.messages.lock().values() {
             for waiting in &stored.waiting {
@@ -247,7 +247,7 @@ impl Inspect for Store {
     }
 }
 
-/// Partitions that a test makes.
+/// Returns the audit results that a test has set.
 #[derive(Default)]
 pub(crate) struct Partitions {
     pub(crate) audited: Mutex<Vec<Audited>>,
@@ -261,7 +261,7 @@ impl Examine for Partitions {
     }
 }
 
-/// A cluster of which a test says who else is in it.
+/// A fake cluster whose other members are set by the test.
 #[derive(Default)]
 pub(crate) struct Others {
     pub(crate) me: u64,
@@ -317,7 +317,7 @@ impl ClusterPort for Others {
     }
 }
 
-/// Counters that a test sets.
+/// A fake ingress whose counters are set by the test.
 #[derive(Default)]
 pub(crate) struct Ingress {
     pub(crate) tally: Mutex<Tally>,
@@ -343,10 +343,10 @@ impl IngressPort for Ingress {
     }
 }
 
-/// Recipients that went on by others, and by whom.
+/// A recorded reroute: the message, its recipients and the target virtual MTAs.
 pub(crate) type Rerouted = (Locator, Vec<u16>, Vec<String>);
 
-/// A delivery that sends nothing.
+/// A fake delivery engine that sends nothing.
 #[derive(Default)]
 pub(crate) struct Delivery {
     pub(crate) connections: Mutex<ConnectionFigures>,
@@ -455,7 +455,7 @@ impl DeliveryPort for Delivery {
         ready(QueueName { domain, vmta: queue.vmta }).boxed()
     }
 
-    /// Message 0 is always being sent.
+    /// Message 0 is treated as always in flight, so it is never moved.
     fn reroute(&self, messages: Vec<(Locator, Vec<u16>)>, to: Vec<String>) -> BoxFuture<'_, u64> {
         let free = messages.into_iter().filter(|(at, _)| at.index > 0);
         let free: Vec<_> = free.map(|(at, recipients)| (at, recipients, to.clone())).collect();
@@ -469,10 +469,10 @@ impl DeliveryPort for Delivery {
     }
 }
 
-/// An accounting that writes nothing.
+/// A fake accounting service that writes nothing.
 #[derive(Default)]
 pub(crate) struct Accounting {
-    /// Rows in its files.
+    /// The rows that a search of its files returns.
     pub(crate) rows: Mutex<HashMap<MessageId, Vec<proto::AcctRow>>>,
 }
 
@@ -509,7 +509,7 @@ impl AccountingPort for Accounting {
     }
 }
 
-/// Something odd in a configuration.
+/// A configuration diagnostic with the given severity.
 pub(crate) fn diagnostic(severity: proto::Severity) -> proto::Diagnostic {
     proto::Diagnostic {
         severity: severity.into(),
@@ -520,7 +520,7 @@ pub(crate) fn diagnostic(severity: proto::Severity) -> proto::Diagnostic {
     }
 }
 
-/// A node at work.
+/// The status of a running node.
 pub(crate) fn node_figures() -> NodeFigures {
     NodeFigures {
         node: NodeId(1),
@@ -541,11 +541,11 @@ pub(crate) fn node_figures() -> NodeFigures {
     }
 }
 
-/// A runtime with a configuration that a test makes.
+/// A fake runtime whose configuration is set by the test.
 pub(crate) struct Runtime {
     pub(crate) config: Mutex<Arc<Config>>,
     pub(crate) findings: Mutex<Vec<proto::Diagnostic>>,
-    /// What is found in any shared configuration.
+    /// The diagnostics returned for any shared configuration.
     pub(crate) verified: Mutex<Vec<proto::Diagnostic>>,
     pub(crate) in_force: watch::Sender<InForce>,
     pub(crate) undrained: Mutex<u32>,
@@ -625,7 +625,7 @@ impl RuntimePort for Runtime {
     }
 }
 
-/// A node that lets in whoever asks, and knows how long.
+/// A fake that issues tokens and credentials to any caller, with the requested lifetime.
 struct Founding;
 
 impl FoundingPort for Founding {
@@ -661,7 +661,7 @@ impl FoundingPort for Founding {
     }
 }
 
-/// Knows nothing of encryption.
+/// A fake with no MTA-STS policies and no TLS reports.
 struct NoTls;
 
 impl TlsPort for NoTls {
@@ -674,12 +674,12 @@ impl TlsPort for NoTls {
     }
 }
 
-/// Knows yahoo.com with two exchangers, of which one is this host, null.example, and policy.example
-/// with a policy for senders.
+/// A fake resolver. It knows yahoo.com with two MX hosts, one of which is this host, null.example
+/// with a null MX, and policy.example with an SPF policy.
 #[derive(Default)]
 pub(crate) struct Dns {
     pub(crate) cleared: Mutex<bool>,
-    /// Names that were forgotten alone.
+    /// The names that were removed from the cache individually.
     pub(crate) forgotten: Mutex<Vec<String>>,
 }
 
@@ -725,19 +725,20 @@ impl Resolve for Dns {
     }
 }
 
-/// What the meta group of a few nodes knows of configurations.
+/// A fake meta group state with the configuration versions, shared by several nodes.
 #[derive(Default)]
 pub(crate) struct Board {
     cluster: watch::Sender<Arc<Cluster>>,
     versions: Mutex<Vec<Configuration>>,
-    /// Somebody else is quicker with the next push.
+    /// Makes a concurrent push win against the next one.
     pub(crate) overtaken: Mutex<bool>,
-    /// The answer to the next push is lost: before it is made (false), or after (true).
+    /// Makes the reply to the next push get lost, before the push is applied (`false`) or after
+    /// (`true`).
     pub(crate) lost: Mutex<Option<bool>>,
 }
 
 impl Board {
-    /// Changes what is known of the cluster.
+    /// Modifies the cluster state.
     pub(crate) fn edit(&self, edit: impl FnOnce(&mut Cluster)) {
         self.cluster.send_modify(|cluster| edit(Arc::make_mut(cluster)));
     }
@@ -784,7 +785,7 @@ impl Board {
     }
 }
 
-/// The door of one node to the board.
+/// One node's handle to the shared fake meta group.
 pub(crate) struct Door {
     pub(crate) me: NodeId,
     pub(crate) board: Arc<Board>,
@@ -819,7 +820,7 @@ impl Meta for Door {
     }
 }
 
-/// One certificate, and files that are refused.
+/// A fake with one certificate, whose files fail to reload.
 struct Certificates;
 
 impl CertificatePort for Certificates {

@@ -1,8 +1,8 @@
-//! The web monitor on `http-mgmt-port`: what goes on at the node, for browsers and for programs that
-//! know PowerMTA's monitor.
+//! The web monitor on `http-mgmt-port`: status pages for browsers, and an API for clients of
+//! PowerMTA's monitor.
 //!
-//! Who may read, and who may give commands, is said by [`WebAccess`], request by request anew, so that a
-//! reload takes effect at once. Nothing is shown that has to be looked for in the store.
+//! [`WebAccess`] decides which clients may read and which may give commands. It is checked on every
+//! request, so a reload takes effect at once. No page needs a scan of the store.
 //!
 //! [`WebAccess`]: crate::config::web::WebAccess
 
@@ -39,40 +39,41 @@ use self::request::{Ask, Form, Route};
 use crate::http::{Answer, Asked, Listener, PLAIN, Site, reply};
 use crate::service::Ports;
 
-/// Answers that are made at the same time; others wait. With many queues each takes a while.
+/// Maximum number of responses rendered concurrently; further requests wait. With many queues,
+/// rendering takes a while.
 const AT_ONCE: usize = 2;
-/// Commands that are carried out at the same time; others are refused.
+/// Maximum number of commands that run concurrently; further ones are rejected.
 const COMMANDS: usize = 4;
-/// Characters of a request that are logged.
+/// Maximum number of characters of a request's URI that are logged.
 const LOGGED_MAX: usize = 200;
-/// Bytes of what `http-log-data` shows.
+/// Maximum number of bytes that `http-log-data` logs of a body.
 const DATA_MAX: usize = 64 * 1024;
 
-/// What the monitor asks of the runtime.
+/// The web monitor's dependencies on the runtime.
 pub trait WebPort: Send + Sync + 'static {
     /// The running configuration.
     fn config(&self) -> Arc<Config>;
 
-    /// For browsers that come by HTTPS; none without a certificate.
+    /// The TLS configuration for HTTPS clients, or `None` without a certificate.
     fn tls(&self) -> Option<Arc<ServerConfig>>;
 
-    /// Hears how the handshake of a browser ended.
+    /// Called with the result of a client's TLS handshake.
     fn shook_hands(&self, client: IpAddr, ended: Result<&ServerConnection, &io::Error>);
 }
 
-/// What is served, on however many sockets.
+/// The web monitor's request handler, shared by all its sockets.
 pub struct Pages {
     ports: Arc<Ports>,
     port: Arc<dyn WebPort>,
     turns: Arc<Semaphore>,
-    /// For commands.
+    /// Permits for running commands.
     at_work: Arc<Semaphore>,
-    /// Known to who has read a page of ours, and to no other web site.
+    /// The CSRF token. It is embedded in the monitor's pages, which other web sites cannot read.
     token: Arc<str>,
 }
 
 impl Pages {
-    /// Pages about the node behind `ports`.
+    /// Creates the handler for the node behind `ports`.
     #[must_use]
     pub fn new(ports: Arc<Ports>, port: Arc<dyn WebPort>) -> Self {
         let [turns, at_work] = [AT_ONCE, COMMANDS].map(|most| Arc::new(Semaphore::new(most)));
@@ -81,12 +82,12 @@ impl Pages {
     }
 }
 
-/// The monitor on one socket; it ends when this is dropped.
+/// The web monitor's listener on one socket. It stops when dropped.
 #[derive(Debug)]
 pub struct Web(Listener);
 
 impl Web {
-    /// Serves those who come to `socket`. To be called within the multi-thread runtime.
+    /// Starts serving on `socket`. Must be called within the multi-thread runtime.
     ///
     /// # Errors
     ///
@@ -95,13 +96,13 @@ impl Web {
         Ok(Self(Listener::start(TcpListener::from_std(socket)?, Arc::clone(pages))?))
     }
 
-    /// Where it listens.
+    /// The local address of the listener.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.0.address()
     }
 
-    /// Ends, and returns when the address can be used again.
+    /// Stops the listener, and returns once the address can be bound again.
     pub async fn close(self) {
         self.0.close().await;
     }
@@ -139,7 +140,7 @@ impl Site for Pages {
         }
         let headers = answer.headers_mut();
         headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-        // An address has names of queues in it.
+        // URLs contain queue names, which must not leak to other sites.
         headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
         if let Ok(policy) = HeaderValue::from_str(&html::POLICY) {
             headers.insert(CONTENT_SECURITY_POLICY, policy);
@@ -156,7 +157,7 @@ impl Site for Pages {
 }
 
 impl Pages {
-    /// Shows what was received or sent.
+    /// Logs a request or response body.
     fn log(&self, client: IpAddr, direction: &str, data: &[u8]) {
         for line in logged(data, &self.token).lines() {
             info!("web monitor: {client} {direction} {}", line.replace(char::is_control, "?"));
@@ -175,7 +176,7 @@ impl Pages {
             false => ([Method::GET, Method::HEAD].contains(&asked.method), "GET, HEAD"),
         };
         if !fits {
-            let text = "Pages are read, and commands are posted to /command.\n".to_owned();
+            let text = "Use GET for pages, and POST for commands to /command.\n".to_owned();
             let mut refusal = reply(StatusCode::METHOD_NOT_ALLOWED, PLAIN, text);
             refusal.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
             return refusal;
@@ -183,7 +184,7 @@ impl Pages {
         if !asked.encrypted && web.redirect_to_https && self.port.tls().is_some() {
             return match encrypted(asked) {
                 Some(location) => elsewhere(&location),
-                None => reply(StatusCode::BAD_REQUEST, PLAIN, "which host?\n".to_owned()),
+                None => reply(StatusCode::BAD_REQUEST, PLAIN, "a Host header is required\n".to_owned()),
             };
         }
         if takes {
@@ -198,7 +199,8 @@ impl Pages {
         }
     }
 
-    /// Makes an answer on a thread that may take its time: those of the runtime have Raft to do.
+    /// Renders a response on the blocking pool, so that it does not stall the threads that drive
+    /// Raft.
     async fn make(
         &self,
         ask: Ask,
@@ -215,18 +217,18 @@ impl Pages {
             runtime.block_on(made(&ports, &ask, encrypted, &config.server.web, token.as_deref()))
         });
         making.await.unwrap_or_else(|failed| {
-            error!("an answer of the web monitor was not made: {failed}");
-            reply(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, "see the log\n".to_owned())
+            error!("cannot render a response of the web monitor: {failed}");
+            reply(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, "internal error: see the log\n".to_owned())
         })
     }
 }
 
-/// The key that was sent, right or wrong.
+/// The API key in the request, whether valid or not.
 fn key(asked: &Asked) -> Option<&[u8]> {
     asked.headers.get("x-api-key").map(HeaderValue::as_bytes)
 }
 
-/// `Content-Type`.
+/// The `Content-Type` of a response format.
 const fn media_type(form: Form) -> &'static str {
     match form {
         Form::Html => "text/html; charset=utf-8",
@@ -278,17 +280,17 @@ async fn made(
     reply(StatusCode::OK, kind, pages::page(&found, &frame))
 }
 
-/// The same by HTTPS, at the host that the client named.
+/// The HTTPS URL of the request, with the host that the client named.
 fn encrypted(asked: &Asked) -> Option<String> {
     let host = asked.headers.get(HOST)?.to_str().ok()?;
     let target = asked.uri.path_and_query()?;
     Some(format!("https://{host}{target}"))
 }
 
-/// Sends a client elsewhere, for this time.
+/// Builds a temporary redirect.
 fn elsewhere(location: &str) -> Answer {
     let Ok(there) = HeaderValue::from_str(location) else {
-        return reply(StatusCode::BAD_REQUEST, PLAIN, "write it in ASCII\n".to_owned());
+        return reply(StatusCode::BAD_REQUEST, PLAIN, "the URL must be ASCII\n".to_owned());
     };
     let mut answer = reply(StatusCode::TEMPORARY_REDIRECT, PLAIN, format!("see {location}\n"));
     answer.headers_mut().insert(LOCATION, there);
@@ -299,7 +301,8 @@ fn shown(uri: &Uri) -> String {
     uri.to_string().chars().take(LOGGED_MAX).collect()
 }
 
-/// What the log shows of data: nothing of the token, not even the beginning of one at the end.
+/// Prepares a body for the log. The CSRF token is masked before truncation, so that not even a part
+/// of it appears.
 fn logged(data: &[u8], token: &str) -> String {
     let mut text = String::from_utf8_lossy(data).replace(token, "...");
     text.truncate(text.floor_char_boundary(DATA_MAX));

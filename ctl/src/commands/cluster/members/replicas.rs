@@ -12,8 +12,9 @@ pub(super) const EXAMPLES: &str = "Examples:
   mtactl cluster replicas
   mtactl cluster replicas 5
 
-With 3 replicas any one node may be lost, with 5 any two. The command returns at once; replicas are
-added or removed in the background while mail flows, and `cluster status` shows the progress.";
+With 3 replicas the cluster tolerates the loss of any one node, with 5 of any two. The command
+returns at once; replicas are added or removed in the background while mail flows, and
+`cluster status` shows the progress.";
 
 pub(super) async fn show(mut client: Client, output: &Output) -> Done {
     let reply = super::ask(&mut client).await?;
@@ -48,8 +49,9 @@ pub(super) fn configured(reply: &ClusterStatusReply) -> u32 {
     reply.configured_replication_factor.max(3)
 }
 
-/// The line of `cluster status`: the fewest voters that a group has, and the configured factor if
-/// the groups are not there yet. A default cluster of one or two nodes shows only its voters.
+/// The replication factor line of `cluster status`: the smallest number of voters in any group,
+/// plus the configured factor until the groups have reached it. A cluster of one or two nodes with
+/// the default factor shows only its voters.
 pub(super) fn line(reply: &ClusterStatusReply) -> String {
     let (actual, configured) = (reply.replication_factor, configured(reply));
     let has_more = reply.groups.iter().any(|group| group.voters.len() > configured as usize);

@@ -1,4 +1,4 @@
-//! The tables of `cluster status`.
+//! Tests for the output of `cluster status` and `cluster drain`.
 
 use super::*;
 
@@ -45,7 +45,7 @@ fn reply() -> ClusterStatusReply {
 }
 
 #[test]
-fn members_and_groups_are_tables() {
+fn members_and_groups_are_shown_as_tables() {
     let expected = "\
 Cluster c1, asked n2
 
@@ -70,9 +70,9 @@ missing: n3: timed out
 }
 
 #[test]
-fn a_node_that_is_down_comes_with_what_to_do() {
+fn a_node_that_is_down_is_shown_with_advice() {
     let mut reply = reply();
-    assert_eq!(next_step(&reply), "", "nobody could let another one in");
+    assert_eq!(next_step(&reply), "", "without a meta leader no replacement can join");
     reply.groups[0].name = "meta".into();
     let expected = "If n3 is down, start it; if its disk is lost: mtactl cluster replace n3\n";
     assert_eq!(next_step(&reply), expected);
@@ -81,7 +81,7 @@ fn a_node_that_is_down_comes_with_what_to_do() {
 }
 
 #[test]
-fn what_may_be_lost_is_said_in_words() {
+fn fault_tolerance_is_shown_as_a_sentence() {
     for (any, single, expected) in [
         (0, vec![], "Can lose: no node"),
         (0, vec![2], "Can lose: one of n2; not n1"),
@@ -94,7 +94,7 @@ fn what_may_be_lost_is_said_in_words() {
 }
 
 #[test]
-fn a_node_that_left_by_itself_is_told_from_a_lost_one() {
+fn a_node_that_drained_itself_is_distinguished_from_a_lost_one() {
     let mut reply = reply();
     for member in &mut reply.members {
         member.leaving = true;
@@ -103,11 +103,11 @@ fn a_node_that_left_by_itself_is_told_from_a_lost_one() {
     assert_eq!(standings, ["leaving", "leaving", "stopped"]);
     assert_eq!(removed(&reply), "");
     reply.members[1].set_standing(MemberStanding::MemberRemoving);
-    assert!(removed(&reply).starts_with("n2, which was asked, is being removed."));
+    assert!(removed(&reply).starts_with("n2, the connected node, is being removed."));
 }
 
 #[test]
-fn a_node_that_does_not_answer_is_not_taken_for_drained() {
+fn an_unreachable_node_is_not_considered_drained() {
     let reply = reply();
     assert_eq!(Draining::of(&reply, 1), Draining::Leads(vec!["p0"]));
     assert_eq!(Draining::of(&reply, 2), Draining::Leads(vec![]));
@@ -116,7 +116,7 @@ fn a_node_that_does_not_answer_is_not_taken_for_drained() {
     assert!(silent.fault(3).starts_with("n3 does not answer: timed out. "), "{silent:?}");
     assert_eq!(silent.data(3)["reachable"], false);
     assert!(undrained(&silent, 3).contains("when it is back"));
-    assert_eq!(undrained(&Draining::of(&reply, 2), 2), "n2 takes mail and leads again.");
+    assert_eq!(undrained(&Draining::of(&reply, 2), 2), "n2 accepts mail and leads groups again.");
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn zones_get_a_column_and_a_line() {
 }
 
 #[test]
-fn a_replication_factor_that_is_not_reached_is_shown_beside_the_actual_one() {
+fn the_configured_replication_factor_is_shown_until_it_is_reached() {
     let reply = ClusterStatusReply { configured_replication_factor: 5, ..reply() };
     assert_eq!(replicas::line(&reply), "Replication factor: 3 (configured: 5)");
 }

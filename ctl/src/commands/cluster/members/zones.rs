@@ -11,7 +11,7 @@ pub(super) fn are_used(reply: &ClusterStatusReply) -> bool {
     reply.members.iter().any(|member| !member.zone.is_empty())
 }
 
-/// The line that says which zones may be lost; empty in a cluster without zones.
+/// The line that says which zones the cluster can afford to lose. Empty in a cluster without zones.
 pub(super) fn survival(reply: &ClusterStatusReply) -> String {
     if !are_used(reply) {
         return String::new();

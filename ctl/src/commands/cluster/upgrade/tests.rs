@@ -1,4 +1,4 @@
-//! What `cluster upgrade` and the level in `cluster status` look like.
+//! Tests for the output of `cluster upgrade` and the level line of `cluster status`.
 
 use super::*;
 
@@ -25,7 +25,7 @@ fn reply(newest: &[u32], objections: &[&str]) -> ClusterUpgradeReply {
 }
 
 #[test]
-fn programs_and_formats_are_a_table() {
+fn versions_and_formats_are_shown_as_a_table() {
     let expected = "\
 node  name  version  formats  reachable
 n1    mx1   0.2.0    1 to 2   yes
@@ -42,9 +42,9 @@ n2    mx2   0.1.0    1        no: refused
 }
 
 #[test]
-fn the_verdict_says_what_comes_next() {
+fn the_summary_names_the_next_step() {
     for (reply, expected) in [
-        (reply(&[1, 1], &[]), "Level: 1, the newest that the programs know."),
+        (reply(&[1, 1], &[]), "Level: 1, the newest that any member supports."),
         (reply(&[2, 1], &["n2 is"]), "Level: 1. It cannot be raised to 2 yet:\nn2 is"),
         (reply(&[2, 2], &[]), "Level: 1. All members read format 2: `mtactl cluster upgrade --fi"),
     ] {
@@ -53,7 +53,7 @@ fn the_verdict_says_what_comes_next() {
 }
 
 #[test]
-fn what_was_done_is_said() {
+fn the_finish_message_states_the_outcome() {
     let mut raised = reply(&[2, 2], &[]);
     (raised.level, raised.raised) = (2, true);
     for (reply, dry_run, expected) in [
@@ -67,7 +67,7 @@ fn what_was_done_is_said() {
 }
 
 #[test]
-fn a_status_has_a_line_about_the_level() {
+fn cluster_status_has_a_line_for_the_level() {
     let status = |level, newest: &[u32]| {
         let member = |(node, level): (u64, &u32)| proto::ClusterMember {
             node,
@@ -79,6 +79,6 @@ fn a_status_has_a_line_about_the_level() {
     };
     assert_eq!(status(0, &[1, 1]), "Level: 1");
     assert_eq!(status(2, &[2, 2]), "Level: 2");
-    assert_eq!(status(1, &[2, 1, 1]), "Level: 1; an upgrade to 2 is under way, not yet on n2 n3");
+    assert_eq!(status(1, &[2, 1, 1]), "Level: 1; an upgrade to 2 is in progress, not yet on n2 n3");
     assert_eq!(status(1, &[2, 2]), "Level: 1; all members read 2: see mtactl cluster upgrade");
 }

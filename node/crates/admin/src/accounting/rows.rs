@@ -1,4 +1,4 @@
-//! What accounting files have of a finished message, on this node or on others.
+//! Lookup of a finished message in the accounting files of this node and of other nodes.
 
 use std::time::Duration;
 
@@ -8,22 +8,21 @@ use convoy_proto::admin as proto;
 use crate::rpc::fan_out::{self, Scope};
 use crate::service::Ports;
 
-/// How long another node may take to look through its files.
+/// Timeout for another node's search of its files.
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// What a search in accounting files came to.
+/// The result of a search in the accounting files.
 #[derive(Clone, Debug, Default)]
 pub struct AcctRows {
-    /// As far as their files have the columns, the newest file first.
+    /// The matching rows, from the newest file first. Columns that a file lacks are empty.
     pub rows: Vec<proto::AcctRow>,
-    /// Older files were not read.
+    /// Whether the search stopped before it had read the older files.
     pub cut: bool,
-    /// Some file does not name messages.
+    /// Whether some file has no `messageId` column.
     pub unnamed: bool,
 }
 
-/// Rows about a message in accounting files: those of this node, or of the first other one that has
-/// some.
+/// Finds a message's accounting rows on this node, or else on the first other node that has any.
 pub(crate) async fn in_files(ports: &Ports, scope: Scope, id: MessageId) -> proto::MessageReply {
     let mut own = filed(ports, id).await;
     if scope == Scope::Here || !own.outcomes.is_empty() {
@@ -44,7 +43,7 @@ pub(crate) async fn in_files(ports: &Ports, scope: Scope, id: MessageId) -> prot
     own
 }
 
-/// Rows about a message in the accounting files of this node.
+/// Finds a message's rows in this node's accounting files.
 pub(crate) async fn filed(ports: &Ports, id: MessageId) -> proto::MessageReply {
     let found = ports.accounting.find(id).await;
     proto::MessageReply {
@@ -56,11 +55,11 @@ pub(crate) async fn filed(ports: &Ports, id: MessageId) -> proto::MessageReply {
     }
 }
 
-/// Why rows may have been missed.
+/// A suffix for the error message that says why rows may have been missed.
 pub(crate) fn why_no_row(filed: &proto::MessageReply) -> &'static str {
     match (filed.unnamed, filed.cut) {
-        (true, _) => "; with messageId among their record-fields, rows are found by this command",
-        (false, true) => "; the newest ones have no row of it, older ones were not read",
+        (true, _) => "; add messageId to their record-fields so that this command can find rows",
+        (false, true) => "; the newest files have no row for it, and older ones were not read",
         (false, false) => "",
     }
 }

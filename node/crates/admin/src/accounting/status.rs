@@ -1,4 +1,5 @@
-//! `acct status`: how accounting stands on this node, and the answers of all nodes put together.
+//! The `acct status` call: gets the accounting status of this node and merges it with that of the
+//! other nodes.
 
 use convoy_base::id::NodeId;
 use convoy_proto::admin as proto;
@@ -7,7 +8,7 @@ use crate::Ports;
 use crate::ports::AcctFigures;
 use crate::rpc::fan_out::{self, Scope};
 
-/// How accounting stands on the nodes that are meant.
+/// The accounting status of the nodes in `scope`.
 pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::AcctStatusReply {
     let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
         Ok(peer.acct_status(proto::AcctStatusRequest {}).await?.into_inner())
@@ -17,7 +18,7 @@ pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::AcctStatusRepl
     together(own, others.into_iter().map(|(node, reply)| (node, Ok(reply))).chain(gone).collect())
 }
 
-/// What this node knows of itself: a reply with one replica.
+/// This node's own status, as a reply with one replica.
 async fn own_status(ports: &Ports) -> proto::AcctStatusReply {
     let AcctFigures { collector, here } = ports.accounting.figures().await;
     let reply = proto::AcctStatusReply {
@@ -30,8 +31,7 @@ async fn own_status(ports: &Ports) -> proto::AcctStatusReply {
     together(reply, Vec::new())
 }
 
-/// The reply of the node that was asked (first) together with those of the other nodes, each
-/// asked for its own status only, or why they gave none.
+/// Merges this node's reply with the local status, or the error, of each other node.
 fn together(
     own: proto::AcctStatusReply,
     others: Vec<(NodeId, Result<proto::AcctStatusReply, String>)>,
@@ -48,7 +48,8 @@ fn together(
         }
     }
     all.replicas.sort_by_key(|replica| replica.node);
-    // Of two that claim the role, one has not learned yet that it lost it: the other is ahead.
+    // If two nodes claim to be the collector, the one that has applied fewer entries is a stale
+    // leader.
     let collectors = all.replicas.iter().filter(|replica| replica.collector);
     let ahead = collectors.max_by_key(|replica| replica.applied);
     let ahead = ahead.map(|replica| (replica.node, replica.applied));
@@ -80,13 +81,13 @@ mod tests {
     }
 
     #[test]
-    fn the_lag_is_told_against_the_collector_and_silence_is_told() {
+    fn lag_is_relative_to_the_collector_and_unreachable_nodes_have_an_error() {
         let others = vec![
             (NodeId(2), Ok(of(2, true, 50))),
             (NodeId(3), Err("it does not answer".to_owned())),
             (NodeId(4), Ok(of(4, false, 0))),
         ];
-        // The first one has not heard yet that it was replaced.
+        // Node 1 does not know yet that it is no longer the collector.
         let all = together(of(1, true, 47), others);
         let lags: Vec<Option<u64>> = all.replicas.iter().map(|r| r.lag_entries).collect();
         assert_eq!(lags, [Some(3), Some(0), None, None]);
@@ -94,6 +95,6 @@ mod tests {
         assert_eq!(all.replicas[2].error, "it does not answer");
 
         let alone = together(of(1, false, 47), Vec::new());
-        assert_eq!(alone.replicas[0].lag_entries, None, "nobody to compare with");
+        assert_eq!(alone.replicas[0].lag_entries, None, "there is no collector to compare with");
     }
 }

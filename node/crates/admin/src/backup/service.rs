@@ -1,4 +1,4 @@
-//! `mtactl backup` and `mtactl restore`: the service `Backups`.
+//! The `Backups` gRPC service behind `mtactl backup` and `mtactl restore`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,16 +24,16 @@ use crate::{LOCAL_KEY, Ports};
 
 /// How long this node may take to catch up with the meta group.
 const CATCH_UP: Duration = Duration::from_secs(15);
-/// What a request holds besides the file.
+/// Allowance, in bytes, for the fields of a request other than the backup file.
 const REQUEST_OVERHEAD: usize = 1024;
 
-/// The service. On the cluster listener it is for administrators only.
+/// The backup service. On the cluster listener it requires the admin role.
 pub struct Service {
     ports: Arc<Ports>,
     queue: Arc<dyn Export>,
 }
 
-/// The service as tonic serves it.
+/// Creates the tonic server for the backup service.
 #[must_use]
 pub fn server(ports: Arc<Ports>, queue: Arc<dyn Export>) -> BackupsServer<Service> {
     BackupsServer::new(Service { ports, queue })
@@ -58,7 +58,7 @@ impl Service {
     async fn make(&self, is_local: bool, who: String) -> Result<proto::SaveReply, Status> {
         if !is_local {
             let hint =
-                "; `mtactl --local backup` saves what this node has, which can be out of date";
+                "; `mtactl --local backup` saves this node's copy, which may be out of date";
             self.catch_up(hint).await?;
         }
         let state = self.export().await?;
@@ -106,7 +106,7 @@ impl Service {
         Ok(reply)
     }
 
-    /// What the backup has to change in the cluster as it is now.
+    /// Computes the changes that a restore would make to the current cluster state.
     async fn plan(&self, saved: &Arc<Backup>) -> Result<Plan, Status> {
         self.catch_up("").await?;
         let (saved, current, now) = (Arc::clone(saved), self.export().await?, self.queue.now());
@@ -123,7 +123,7 @@ impl Service {
         )))
     }
 
-    /// Has every member check the configuration that is to become active, if there is one.
+    /// Asks every member to check the configuration that would become active, if there is one.
     async fn verify(
         &self,
         versions: &Versions,
@@ -146,8 +146,8 @@ impl Service {
         if let Some((activation, pushed)) = versions.activation().zip(pushed) {
             if self.queue.change(activation).await.map_err(not_recorded)? == Changed::Refused {
                 return Err(Status::aborted(
-                    "the active configuration changed during the restore. What was restored so far \
-                     stays; repeat the command",
+                    "the active configuration changed during the restore. The items restored so \
+                     far are kept; repeat the command",
                 ));
             }
             pushed.set_outcome(ConfigOutcome::Pushed);
@@ -205,7 +205,8 @@ fn counts(counts: Counts) -> Vec<proto::Count> {
     counts.into_iter().map(count).collect()
 }
 
-/// Runs a long computation away from the threads that drive Raft.
+/// Runs a long computation on the blocking pool, so that it does not stall the threads that drive
+/// Raft.
 async fn off_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {

@@ -1,5 +1,6 @@
-//! `audit`: every partition is added up on all its replicas as it is after the same log entry, and
-//! compared with its counters, with the other replicas and with the accounting group.
+//! The `audit` call, a consistency check. Every replica of a partition is scanned at the same log
+//! index, and the result is compared with the partition's counters, the other replicas and the
+//! accounting group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,15 +18,15 @@ use super::members::{self, Told};
 use crate::rpc::fan_out::{self, Scope};
 use crate::service::Ports;
 
-/// How long one partition may take, unless told otherwise.
+/// Default timeout for the audit of one partition.
 const MOST: Duration = Duration::from_secs(60);
-/// What a replica may need beyond that, to come to the entry.
+/// Additional time for a replica to reach the audit's log index.
 const REACH: Duration = Duration::from_secs(15);
-/// How far ahead of the log the entry lies at which replicas are compared: the farther, the busier
-/// the partition is.
+/// How many entries ahead of the log the audit index is placed on successive attempts. A busier
+/// partition needs a larger distance.
 const AHEAD: [u64; 4] = [16, 128, 1024, 16_384];
 
-/// Audits all partitions, or one as this node has it.
+/// Audits all partitions, or only the local replica of one if the request has an audit point.
 pub(crate) async fn audit(
     ports: &Ports,
     scope: Scope,
@@ -52,7 +53,8 @@ pub(crate) async fn audit(
     Ok(reply)
 }
 
-/// Partitions with the nodes that have a replica and answer; perhaps none.
+/// Maps each partition to its replicas on the nodes that responded. The map of a partition may be
+/// empty.
 fn partitions(views: &members::Views) -> BTreeMap<GroupId, BTreeMap<NodeId, GroupFigures>> {
     let mut partitions: BTreeMap<GroupId, BTreeMap<NodeId, GroupFigures>> = BTreeMap::new();
     for (node, seen) in views {
@@ -66,7 +68,7 @@ fn partitions(views: &members::Views) -> BTreeMap<GroupId, BTreeMap<NodeId, Grou
     partitions
 }
 
-/// One partition on all its replicas.
+/// Audits one partition on all its replicas and compares the results.
 async fn compare(
     ports: &Ports,
     request: &proto::AuditRequest,
@@ -82,7 +84,7 @@ async fn compare(
     let alone = replicas.len() == 1;
     let mut said = Vec::new();
     for ahead in AHEAD {
-        // Without a leader, the log does not go on: each replica is read where it is.
+        // Without a leader the log does not advance, so each replica is read at its current index.
         let index = (!alone && leader.is_some()).then_some(last + ahead);
         said = ask_replicas(ports, request, group, index, replicas).await;
         let missed = said.iter().any(|(_, one)| matches!(one, Err(text) if text == TOO_LATE));
@@ -103,8 +105,8 @@ async fn compare(
     put_together(group, leader, said)
 }
 
-/// The last entry of a partition's log that this node knows of. Mail went on since all nodes were
-/// asked: other partitions were audited meanwhile.
+/// The last log index of a partition that this node knows of. The local view is included because
+/// the other nodes' views have aged while earlier partitions were audited.
 fn newest(own: &[GroupFigures], group: GroupId, replicas: &BTreeMap<NodeId, GroupFigures>) -> u64 {
     let own = own.iter().filter(|one| one.group == group).map(|one| one.last);
     replicas.values().map(|one| one.last).chain(own).max().unwrap_or(0)
@@ -147,14 +149,15 @@ async fn ask_replicas(
     said
 }
 
-/// The leader's figures count; the others must have the same state.
+/// Merges the results of a partition's replicas. The leader's result is authoritative, and the
+/// others must have the same state.
 fn put_together(group: GroupId, leader: Option<NodeId>, said: Said) -> proto::AuditedPartition {
     let mut audited: Vec<(NodeId, proto::AuditedPartition)> = Vec::new();
     let mut failed = Vec::new();
     for (node, one) in said {
         match one.map(|reply| reply.partitions.into_iter().next()) {
             Ok(Some(one)) => audited.push((node, one)),
-            Ok(None) => failed.push(format!("{node} said nothing")),
+            Ok(None) => failed.push(format!("{node} returned no result")),
             Err(reason) => failed.push(format!("{node} could not be audited: {reason}")),
         }
     }
@@ -165,7 +168,7 @@ fn put_together(group: GroupId, leader: Option<NodeId>, said: Said) -> proto::Au
     });
     let Some(best) = best else {
         if failed.is_empty() {
-            failed.push("no node that answers has a replica".to_owned());
+            failed.push("no reachable node has a replica".to_owned());
         }
         return proto::AuditedPartition {
             name: group.to_string(),
@@ -178,7 +181,7 @@ fn put_together(group: GroupId, leader: Option<NodeId>, said: Said) -> proto::Au
     let (node, mut sum) = audited.swap_remove(best);
     sum.led = leader == Some(node);
     if leader.is_none() {
-        sum.findings.push("nobody leads it: what was told may be out of date".to_owned());
+        sum.findings.push("it has no leader: the result may be out of date".to_owned());
     }
     sum.findings.append(&mut failed);
     for (other, one) in audited {
@@ -189,7 +192,7 @@ fn put_together(group: GroupId, leader: Option<NodeId>, said: Said) -> proto::Au
             sum.agreeing.push(other.0);
         } else if one.applied == sum.applied {
             sum.findings.push(format!(
-                "{other} has another state than {node} at entry {}: {} and {}",
+                "the state of {other} differs from that of {node} at entry {}: {} and {}",
                 sum.applied, one.checksum, sum.checksum
             ));
         }
@@ -201,7 +204,7 @@ fn put_together(group: GroupId, leader: Option<NodeId>, said: Said) -> proto::Au
     sum
 }
 
-/// One partition as this node has it.
+/// Audits this node's replica of one partition.
 async fn here(
     ports: &Ports,
     request: &proto::AuditRequest,
@@ -218,7 +221,7 @@ async fn here(
             node,
             unfinished: true,
             findings: vec![format!(
-                "{} s were not enough to read it to its end: see --timeout",
+                "the scan did not finish within {} s: see --timeout",
                 most(request).as_secs()
             )],
             ..proto::AuditedPartition::default()
@@ -236,21 +239,22 @@ fn most(request: &proto::AuditRequest) -> Duration {
     }
 }
 
-/// What is acknowledged, the accounting group must have.
+/// Checks that the accounting group has every row that the partition considers acknowledged.
 fn check_marks(partition: &mut proto::AuditedPartition, marks: &BTreeMap<GroupId, OutboxPosition>) {
     let Some(acknowledged) = partition.acknowledged else { return };
     let at = read_mark(&acknowledged);
     let mark = marks.get(&GroupId(partition.group)).copied().unwrap_or_default();
     if at > mark {
         partition.findings.push(format!(
-            "accounting rows up to {}.{} are acknowledged, and the accounting group has them up to \
-             {}.{}",
+            "accounting rows up to {}.{} are acknowledged, but the accounting group has them \
+             only up to {}.{}",
             at.index, at.n, mark.index, mark.n
         ));
     }
 }
 
-/// What this node says of a partition. The marks are taken afterwards: rows are acknowledged all the time.
+/// Builds this node's reply for a partition. The accounting high-water marks are read after the
+/// scan, because rows are acknowledged continuously.
 fn with_marks(ports: &Ports, one: proto::AuditedPartition) -> proto::AuditReply {
     proto::AuditReply { partitions: vec![one], marks: marks(ports), ..Default::default() }
 }

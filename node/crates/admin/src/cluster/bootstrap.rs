@@ -1,5 +1,5 @@
-//! `cluster init`, `cluster token`, `cluster operator` and `cluster replicas`: limits on what is
-//! asked, and the rest passed on to the owner.
+//! The `cluster init`, `cluster token`, `cluster operator` and `cluster replicas` calls. They
+//! validate the request and delegate to the runtime.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use tonic::Status;
 use crate::ports::Revoke;
 use crate::service::Ports;
 
-/// The longest life of a join token: what lies around is used by the wrong one.
+/// Maximum lifetime of a join token, to limit the risk from a leaked one.
 const TOKEN_MOST: Duration = Duration::from_secs(7 * 86_400);
-/// The longest life of an operator's credentials.
+/// Maximum lifetime of an operator's credentials.
 const CREDENTIALS_MOST: Duration = Duration::from_secs(825 * 86_400);
-/// The longest name of an operator.
+/// Maximum length of an operator's name.
 const NAME_MOST: usize = 64;
 
-/// Makes a cluster of this node.
+/// Bootstraps a cluster from this node.
 pub(crate) async fn init(
     ports: &Ports,
     address: String,
@@ -32,7 +32,7 @@ pub(crate) async fn init(
     })
 }
 
-/// Makes a join token.
+/// Issues a join token.
 pub(crate) async fn token(
     ports: &Ports,
     request: proto::ClusterTokenRequest,
@@ -40,7 +40,7 @@ pub(crate) async fn token(
     let ttl = ttl(request.ttl_ms, TOKEN_MOST)?;
     let replaces = (request.replaces != 0).then_some(NodeId(request.replaces));
     let pass = ports.founding.token(ttl, replaces).await?;
-    tracing::info!("join token made by administrator, good until {}", pass.expires_at);
+    tracing::info!("join token issued by administrator, valid until {}", pass.expires_at);
     Ok(proto::ClusterTokenReply {
         token: pass.text,
         expires_ms: pass.expires_at.0,
@@ -48,7 +48,7 @@ pub(crate) async fn token(
     })
 }
 
-/// Makes credentials for an operator.
+/// Issues credentials for an operator.
 pub(crate) async fn operator(
     ports: &Ports,
     request: proto::ClusterOperatorRequest,
@@ -58,23 +58,22 @@ pub(crate) async fn operator(
         proto::Role::Operator => Role::Operator,
         proto::Role::Admin => Role::Admin,
         proto::Role::Unspecified => {
-            return Err(Status::invalid_argument("a role is monitor, operator or admin"));
+            return Err(Status::invalid_argument("the role must be monitor, operator or admin"));
         }
     };
     let name = request.name.as_str();
     if !is_name(name) {
         return Err(Status::invalid_argument(format!(
-            "`{name}` cannot be an operator's name: it has 1 to {NAME_MOST} letters, digits and \
-             .-_@"
+            "`{name}` is not a valid operator name: use 1 to {NAME_MOST} letters, digits and .-_@"
         )));
     }
     let ttl = ttl(request.ttl_ms, CREDENTIALS_MOST)?;
     let pass = ports.founding.operator(name, role, ttl).await?;
-    tracing::info!("credentials of {name} ({role}) made, good until {}", pass.expires_at);
+    tracing::info!("credentials issued for {name} ({role}), valid until {}", pass.expires_at);
     Ok(proto::ClusterOperatorReply { credentials: pass.text, expires_ms: pass.expires_at.0 })
 }
 
-/// Credentials that were made and have not expired, by name.
+/// Lists the issued credentials that have not expired, sorted by name.
 pub(crate) fn operators(ports: &Ports) -> proto::OperatorListReply {
     let cluster = ports.cluster.cluster();
     let now = Timestamp::now();
@@ -93,22 +92,22 @@ pub(crate) fn operators(ports: &Ports) -> proto::OperatorListReply {
     proto::OperatorListReply { passes }
 }
 
-/// Takes credentials back.
+/// Revokes credentials.
 pub(crate) async fn revoke(
     ports: &Ports,
     request: proto::OperatorRevokeRequest,
 ) -> Result<proto::OperatorRevokeReply, Status> {
     let what = match (request.name.as_str(), request.serial.as_str()) {
-        ("", "") => return Err(Status::invalid_argument("say whose credentials, or which")),
+        ("", "") => return Err(Status::invalid_argument("an operator name or a serial number is required")),
         ("", serial) => Revoke::Serial(serial.parse().map_err(|_| {
-            Status::invalid_argument(format!("`{serial}` is no serial number of credentials"))
+            Status::invalid_argument(format!("`{serial}` is not a valid serial number"))
         })?),
         (name, _) => Revoke::Operator(name.to_owned()),
     };
     let text = format!("{}{}", request.name, request.serial);
     let revoked = ports.founding.revoke(what).await?;
     if revoked == 0 {
-        return Err(Status::not_found(format!("there are no good credentials of {text}")));
+        return Err(Status::not_found(format!("there are no valid credentials for {text}")));
     }
     tracing::info!("{revoked} credentials of {text} revoked by administrator");
     Ok(proto::OperatorRevokeReply { revoked })
@@ -150,7 +149,7 @@ fn check_factor(cluster: &Cluster, factor: ReplicationFactor) -> Result<(), Stri
     Ok(())
 }
 
-/// Names stand in a URI in the certificate, and in logs.
+/// Whether `name` is a valid operator name. It must be safe in the certificate's URI and in logs.
 fn is_name(name: &str) -> bool {
     let good = |c: char| c.is_ascii_alphanumeric() || ".-_@".contains(c);
     (1..=NAME_MOST).contains(&name.len()) && name.chars().all(good)
@@ -161,7 +160,7 @@ fn ttl(ms: u64, most: Duration) -> Result<Duration, Status> {
     if ttl.is_zero() || ttl > most {
         let days = most.as_secs() / 86_400;
         return Err(Status::invalid_argument(format!(
-            "--ttl must be more than nothing and at most {days}d"
+            "--ttl must be greater than zero and at most {days}d"
         )));
     }
     Ok(ttl)
@@ -172,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_fit_into_certificates() {
+    fn operator_names_are_validated() {
         for (name, good) in [
             ("anna", true),
             ("anna@example.com", true),
@@ -202,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn lives_are_bounded() {
+    fn lifetimes_are_bounded() {
         assert!(ttl(0, TOKEN_MOST).is_err());
         assert!(ttl(1, TOKEN_MOST).is_ok());
         assert!(ttl(u64::MAX, TOKEN_MOST).is_err());

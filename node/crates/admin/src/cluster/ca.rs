@@ -1,5 +1,4 @@
-//! `cluster authority`: which authority certificates come from, and how far another one is in taking
-//! its place.
+//! The `cluster authority` call: shows the cluster's CA, and starts or finishes a CA rotation.
 
 use convoy_base::clock::{self, Timestamp};
 use convoy_proto::admin as proto;
@@ -10,12 +9,12 @@ use super::members::known_cluster;
 use crate::ports::Succession;
 use crate::service::Ports;
 
-/// Nodes that are there take up another authority within this.
+/// How long `replace` waits for the nodes to adopt the new CA. Reachable nodes need less.
 const PATIENCE: std::time::Duration = std::time::Duration::from_secs(10);
-/// Between looks at that.
+/// Interval between polls of the rotation's progress.
 const LOOK: std::time::Duration = std::time::Duration::from_millis(100);
 
-/// Shows the authority, begins to replace it, or forgets the one before.
+/// Shows the CA, starts a rotation, or stops trusting the previous CA.
 pub(crate) async fn authority(
     ports: &Ports,
     request: proto::ClusterAuthorityRequest,
@@ -25,12 +24,12 @@ pub(crate) async fn authority(
         Step::Show => {}
         Step::Replace => {
             ports.founding.succession(Succession::Begin).await?;
-            tracing::info!("a new authority of the cluster made by administrator");
+            tracing::info!("new cluster CA created by administrator");
             settled(ports).await;
         }
         Step::Forget => {
             ports.founding.succession(Succession::End).await?;
-            tracing::info!("the former authority of the cluster forgotten by administrator");
+            tracing::info!("previous cluster CA removed by administrator");
         }
     }
     show(&known_cluster(ports)).ok_or_else(|| {
@@ -38,7 +37,7 @@ pub(crate) async fn authority(
     })
 }
 
-/// Waits until the new authority is used by all nodes, or somebody is missing.
+/// Waits until all nodes use the new CA, or until the timeout if a node is unreachable.
 async fn settled(ports: &Ports) {
     let until = clock::monotonic() + PATIENCE;
     let is_under_way = || {
@@ -61,7 +60,8 @@ fn show(cluster: &Cluster) -> Option<proto::ClusterAuthorityReply> {
         Some(next) if next.key_pem.is_some() => (next.since.0, 0),
         Some(former) => (0, former.since.0),
     };
-    // With the former one go the credentials that came from it. Whoever has newer ones goes on.
+    // Removing the previous CA invalidates the credentials it issued. Operators who also have newer
+    // credentials are not affected.
     let now = Timestamp::now();
     let passes = cluster.passes.values();
     let good = passes.filter(|pass| pass.expires_at > now && pass.revoked_at.is_none());
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn it_says_who_is_missing_and_whose_credentials_end() {
+    fn the_reply_lists_pending_nodes_and_operators_who_would_lose_access() {
         let other = |key_pem| OtherAuthority {
             certificate_pem: "two".to_owned(),
             key_pem,

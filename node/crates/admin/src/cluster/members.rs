@@ -1,4 +1,5 @@
-//! `cluster status` and the commands that change members: what all nodes said, put together.
+//! The `cluster status` call, which merges the views of all nodes, and the calls that change
+//! membership.
 
 mod warnings;
 mod wire;
@@ -22,14 +23,14 @@ use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::refused;
 use crate::service::Ports;
 
-/// A replica that lacks more entries is catching up. Nodes are not asked at the same instant, so a few
-/// mean nothing.
+/// A replica that lags by more entries than this is catching up. A smaller lag means nothing,
+/// because the nodes are not polled at the same instant.
 const BEHIND: u64 = 1_000;
 
-/// What the nodes that answered see.
+/// Each responding node's view of the Raft groups.
 pub(crate) type Views = BTreeMap<NodeId, Vec<GroupFigures>>;
 
-/// What all nodes said of themselves.
+/// The status reports collected from all nodes.
 pub(crate) struct Told {
     pub views: Views,
     pub programs: Programs,
@@ -38,12 +39,13 @@ pub(crate) struct Told {
     pub missing: Vec<proto::Missing>,
 }
 
-/// Asks all nodes for their groups and programs.
+/// Asks all nodes for their Raft groups, versions and zones.
 pub(crate) async fn told(ports: &Ports, scope: Scope) -> Told {
     let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
         Ok(peer.cluster_status(proto::ClusterStatusRequest {}).await?.into_inner())
     });
-    // Before the wait: a node that does not answer must not make the other views look old.
+    // Take the local view before waiting, so that an unresponsive node does not make the other
+    // views look stale.
     let me = ports.cluster.me();
     let mut views = Views::from([(me, ports.cluster.groups())]);
     let (others, missing) = others.await;
@@ -59,7 +61,7 @@ pub(crate) async fn told(ports: &Ports, scope: Scope) -> Told {
     Told { views, programs, zones, missing }
 }
 
-/// `cluster status`.
+/// Handles `cluster status`.
 pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::ClusterStatusReply {
     let me = ports.cluster.me();
     if scope == Scope::Here {
@@ -77,7 +79,7 @@ pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::ClusterStatusR
     reply
 }
 
-/// The cluster; a node that belongs to none is one of its own.
+/// The cluster state. A standalone node is represented as a cluster of one.
 pub(crate) fn known_cluster(ports: &Ports) -> Cluster {
     let mut cluster = Cluster::clone(&ports.cluster.cluster());
     if cluster.members.is_empty() {
@@ -90,7 +92,7 @@ pub(crate) fn known_cluster(ports: &Ports) -> Cluster {
     cluster
 }
 
-/// Puts together what is known of members and groups. Pure.
+/// Builds the status reply from the membership and the nodes' views. Performs no I/O.
 fn overview(
     me: NodeId,
     cluster: &Cluster,
@@ -124,7 +126,8 @@ fn overview(
     }
 }
 
-/// Of each group, the view that counts (the leader's, else the newest), and that of every node.
+/// For each group, the authoritative view (the leader's, or else the newest) and the view of every
+/// node.
 type Groups<'a> = BTreeMap<GroupId, OfGroup<'a>>;
 type OfGroup<'a> = (&'a GroupFigures, BTreeMap<NodeId, &'a GroupFigures>);
 
@@ -151,11 +154,11 @@ fn is_behind(leading: &GroupFigures, replica: &GroupFigures) -> bool {
     leading.last.saturating_sub(replica.last) > BEHIND
 }
 
-/// The replicas that count towards fault tolerance; none while the group has no leader.
+/// The replicas that count towards fault tolerance. Empty while the group has no leader.
 ///
-/// The leader's judgement is checked against each replica's own report, which is the first to show
-/// that a replica has lost entries. A leader with an older program does not judge, so only the
-/// number of missing entries decides then.
+/// The leader's in-sync set is checked against each replica's own report, which is the first to
+/// show that a replica has lost entries. A leader on an older version reports no such set, so only
+/// the lag decides then.
 fn in_sync(leading: &GroupFigures, of: &BTreeMap<NodeId, &GroupFigures>) -> BTreeSet<NodeId> {
     if leader(of).is_none() {
         return BTreeSet::new();
@@ -171,7 +174,7 @@ fn electorate<'a>((leading, of): &OfGroup<'a>) -> Electorate<'a> {
     Electorate { voters: leading.voter_sets(), fit: in_sync(leading, of) }
 }
 
-/// The leader: the one that says so of itself.
+/// The node that reports itself as leader, with the highest term.
 fn leader(of: &BTreeMap<NodeId, &GroupFigures>) -> Option<NodeId> {
     let leads = of.iter().filter(|(node, view)| view.leader == Some(**node));
     leads.max_by_key(|(_, view)| view.term).map(|(node, _)| *node)
@@ -252,20 +255,20 @@ fn names<T: ToString>(all: impl IntoIterator<Item = T>) -> String {
     all.into_iter().map(|one| one.to_string()).collect::<Vec<_>>().join(" ")
 }
 
-/// `cluster drain`, `undrain` and `remove`.
+/// Changes a member's state, for `cluster drain`, `undrain` and `remove`.
 pub(crate) async fn set_standing(
     ports: &Ports,
     request: &proto::SetStandingRequest,
 ) -> Result<proto::SetStandingReply, Status> {
     let node = NodeId(request.node);
     let standing = match request.standing() {
-        proto::MemberStanding::Unspecified => return Err(refused("say which standing")),
+        proto::MemberStanding::Unspecified => return Err(refused("a member state is required")),
         proto::MemberStanding::MemberActive => Standing::Active,
         proto::MemberStanding::MemberDraining => Standing::Draining,
         proto::MemberStanding::MemberRemoving => Standing::Removing,
     };
     let cluster = ports.cluster.cluster();
-    // A node of no cluster has only itself to tell.
+    // A standalone node has no membership to update, so it only undrains itself.
     if standing == Standing::Active && cluster.identity.is_none() && node == ports.cluster.me() {
         ports.runtime.undrain();
         return Ok(proto::SetStandingReply::default());
@@ -286,8 +289,8 @@ pub(crate) async fn set_standing(
     Ok(proto::SetStandingReply::default())
 }
 
-/// What `mtactl drain` has told the node itself ends as well. One that does not answer begins anew when
-/// it is back.
+/// Also ends a drain that was started on the node itself with `mtactl drain`. An unreachable node
+/// is ignored, because a restart ends that drain anyway.
 async fn undrain(ports: &Ports, node: NodeId) {
     if node == ports.cluster.me() {
         return ports.runtime.undrain();
@@ -308,7 +311,7 @@ async fn undrain(ports: &Ports, node: NodeId) {
 fn known(cluster: &Cluster, node: NodeId) -> Result<(), Status> {
     if cluster.identity.is_none() {
         return Err(Status::failed_precondition(
-            "this node is no member of a cluster: see mtactl cluster init",
+            "this node is not a member of a cluster: see mtactl cluster init",
         ));
     }
     if !cluster.members.contains_key(&node) {
@@ -318,7 +321,7 @@ fn known(cluster: &Cluster, node: NodeId) -> Result<(), Status> {
     Ok(())
 }
 
-/// Why it may be unwise to remove a node. Pure.
+/// The reasons why removing `node` would be unsafe. Performs no I/O.
 fn objections(cluster: &Cluster, views: &Views, node: NodeId) -> Vec<String> {
     let mut reachable: BTreeSet<NodeId> = views.keys().copied().collect();
     reachable.remove(&node);
@@ -337,15 +340,14 @@ fn objections(cluster: &Cluster, views: &Views, node: NodeId) -> Vec<String> {
     let mut objections = Vec::new();
     if !last.is_empty() {
         objections.push(format!(
-            "{node} has the last replica that can be reached of {}: without it, what they hold is \
-             lost",
+            "{node} has the last reachable replica of {}: without it, their data is lost",
             names(last)
         ));
     }
     if !stuck.is_empty() {
         objections.push(format!(
-            "without {node}, no majority is left for {}: they stand still until {node} has handed \
-             its replicas over, and for good if it cannot",
+            "without {node}, no majority is left for {}: they stall until {node} has handed its \
+             replicas over, and permanently if it cannot",
             names(stuck)
         ));
     }
@@ -362,11 +364,11 @@ fn objections(cluster: &Cluster, views: &Views, node: NodeId) -> Vec<String> {
     objections
 }
 
-/// How long sessions may take to finish before leadership goes over.
+/// Timeout for a leadership transfer, which first waits for sessions to finish.
 const HAND_OVER: Duration = Duration::from_secs(45);
 
-/// `cluster transfer`: passed on to the node that leads the group. Who that is, a node without a
-/// replica of the group hears from the others.
+/// Handles `cluster transfer` by forwarding it to the group's leader. The leader is determined from
+/// the views of all nodes, because this node may have no replica of the group.
 pub(crate) async fn transfer(
     ports: &Ports,
     scope: Scope,
@@ -380,7 +382,7 @@ pub(crate) async fn transfer(
         groups.iter().find(|(id, _)| id.to_string() == request.group)
     else {
         let all = names(groups.keys());
-        let text = format!("there is no group {}; there are {all}", request.group);
+        let text = format!("there is no group {}; the groups are {all}", request.group);
         return Err(Status::not_found(text));
     };
     let (group, leader) = (*group, leader(of));
@@ -389,7 +391,7 @@ pub(crate) async fn transfer(
     }
     if !leading.voters.contains(&node) {
         return Err(Status::failed_precondition(format!(
-            "{node} has no vote in {group}: only {} can lead it",
+            "{node} is not a voter in {group}: only {} can lead it",
             names(&leading.voters)
         )));
     }
@@ -399,7 +401,7 @@ pub(crate) async fn transfer(
         return pass_on(ports, leader, group, request).await;
     }
     ports.cluster.transfer(group, node).await?;
-    tracing::info!("{group} is led by {node} by order of administrator");
+    tracing::info!("leadership of {group} transferred to {node} by administrator");
     Ok(proto::TransferGroupReply {})
 }
 
@@ -422,14 +424,15 @@ async fn pass_on(
     match (done.is_empty(), missing.first()) {
         (false, _) => Ok(proto::TransferGroupReply {}),
         (true, Some(gone)) => Err(Status::unavailable(format!(
-            "{leader} leads {group}, or is about to, and does not hand it over: {}",
+            "{leader} leads {group}, or is about to, and did not transfer it: {}",
             gone.reason
         ))),
         (true, None) => Err(Status::unavailable(format!("{leader} is not known"))),
     }
 }
 
-/// `cluster balance`: every node gives way where another one should lead.
+/// Handles `cluster balance`: every node transfers the groups whose preferred leader is another
+/// node.
 pub(crate) async fn balance(ports: &Ports, scope: Scope) -> Result<proto::BalanceReply, Status> {
     let others = fan_out::ask(ports, scope, HAND_OVER, |mut peer| async move {
         Ok(peer.balance(proto::BalanceRequest {}).await?.into_inner().moved)

@@ -1,37 +1,38 @@
-//! Which nodes may be lost without losing mail or standing still. Pure.
+//! Fault tolerance: which nodes can fail without losing mail or stalling the cluster. Performs no
+//! I/O.
 //!
-//! An entry is committed when a majority of its group's voters has it. While a majority is left, at
-//! least one of those that have it is among them, and leads. So nothing is lost, and the group goes
-//! on, exactly as long as every group keeps a majority of its voters: of both sets while they
-//! change. A voter counts only while it is in sync: a majority that needs a lagging voter commits
-//! nothing until that voter has caught up.
+//! An entry is committed when a majority of its group's voters has it. Any remaining majority
+//! includes a voter that has the entry, and such a voter becomes the leader. So nothing is lost and
+//! the cluster keeps working exactly as long as every group keeps a majority of its voters, in both
+//! sets during joint consensus. A voter counts only while it is in sync: a majority that needs a
+//! lagging voter commits nothing until that voter has caught up.
 
 use std::collections::BTreeSet;
 
 use convoy_base::id::NodeId;
 
-/// What may be lost.
+/// Which node failures the cluster tolerates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Survival {
-    /// Any so many of the nodes that answer may be lost together.
+    /// How many of the reachable nodes may fail at once, whichever they are.
     pub any: u32,
-    /// Nodes that may be lost one at a time.
+    /// The nodes whose failure, one at a time, is tolerated.
     pub single: BTreeSet<NodeId>,
 }
 
-/// A group, as it stands.
+/// A group's voters and which of its nodes are in sync.
 pub(crate) struct Electorate<'a> {
-    /// Who votes: two sets while they change.
+    /// The voters. There are two sets during joint consensus.
     pub voters: &'a [BTreeSet<NodeId>],
-    /// The nodes that answer and have the log.
+    /// The nodes that are reachable and in sync.
     pub fit: BTreeSet<NodeId>,
 }
 
-/// What may be lost of the nodes that answer.
+/// Computes which of the reachable nodes the cluster can afford to lose.
 pub(crate) fn survival(groups: &[Electorate<'_>], reachable: &BTreeSet<NodeId>) -> Survival {
     let sets =
         || groups.iter().flat_map(|one| one.voters.iter().map(move |voters| (voters, &one.fit)));
-    // Losing the only node loses all.
+    // A group with a single voter has no spare: losing that node loses everything.
     let spare = sets().map(|(voters, fit)| spare(voters, fit)).min().unwrap_or(0);
     let safe = |node: &&NodeId| survives(groups, |other| other == **node);
     Survival {
@@ -49,12 +50,12 @@ pub(crate) fn survives(groups: &[Electorate<'_>], is_lost: impl Fn(NodeId) -> bo
     !groups.is_empty() && groups.iter().all(goes_on)
 }
 
-/// Do those that answer make a majority?
+/// Whether the reachable nodes include a majority of `voters`.
 pub(crate) fn has_majority(voters: &BTreeSet<NodeId>, reachable: &BTreeSet<NodeId>) -> bool {
     voters.intersection(reachable).count() > voters.len() / 2
 }
 
-/// Voters that answer beyond a majority.
+/// The number of reachable voters in excess of a majority.
 fn spare(voters: &BTreeSet<NodeId>, reachable: &BTreeSet<NodeId>) -> usize {
     voters.intersection(reachable).count().saturating_sub(voters.len() / 2 + 1)
 }
@@ -77,24 +78,24 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_of_every_group_must_be_left() {
-        // A node alone.
+    fn every_group_must_keep_a_majority() {
+        // A standalone node.
         check(&[&[&[1]]], &[1], 0, &[]);
-        // Three of three, and two of three.
+        // Three of three voters are reachable, then two of three.
         check(&[&[&[1, 2, 3]], &[&[1, 2, 3]]], &[1, 2, 3], 1, &[1, 2, 3]);
         check(&[&[&[1, 2, 3]]], &[1, 2], 0, &[]);
-        // Five nodes: any one may go, since two may share a group.
+        // Five nodes: any one may fail, but not any two, which may share a group.
         let spread: &[&[&[u64]]] = &[&[&[1, 2, 3]], &[&[3, 4, 5]], &[&[5, 1, 2]]];
         check(spread, &[1, 2, 3, 4, 5], 1, &[1, 2, 3, 4, 5]);
-        // Node 4 is gone: those that it shares a group with must stay.
+        // Node 4 is down, so the nodes that share a group with it must not fail.
         check(spread, &[1, 2, 3, 5], 0, &[1, 2]);
-        // Five voters bear two.
+        // Five voters tolerate two failures.
         check(&[&[&[1, 2, 3, 4, 5]]], &[1, 2, 3, 4, 5], 2, &[1, 2, 3, 4, 5]);
-        // A node without replicas is no loss.
+        // A node without replicas may always fail.
         check(&[&[&[1, 2]]], &[1, 2, 3], 0, &[3]);
-        // Both sets count while voters change.
+        // Both voter sets count during joint consensus.
         check(&[&[&[1], &[1, 2, 3]]], &[1, 2, 3], 0, &[2, 3]);
-        // A group without a majority: nothing more may be lost.
+        // A group has lost its majority, so no further failure is tolerated.
         check(&[&[&[1, 2, 3]], &[&[1, 4, 5]]], &[1, 2, 3], 0, &[]);
     }
 }

@@ -1,6 +1,6 @@
-//! `cluster upgrade`: which formats the programs of the members read, and the end of an upgrade, a
-//! level that all of them read. There is no way back from it, so every member is asked for what it
-//! runs now, and one that cannot be asked is an objection.
+//! The `cluster upgrade` call: reports the formats that the members can read, and finishes an
+//! upgrade by raising the level (the cluster's format version). That cannot be undone, so every
+//! member is asked for its current version, and an unreachable member blocks it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,15 +17,16 @@ use super::members::{Told, known_cluster, told};
 use crate::rpc::fan_out::Scope;
 use crate::service::Ports;
 
-/// What the nodes that answered run.
+/// The software version and supported formats of each node that responded.
 pub(crate) type Programs = BTreeMap<NodeId, proto::Program>;
 
-/// How long a node that has just started may take to be known with its new program.
+/// How long to wait for the cluster state to record the new version of a node that has just
+/// restarted.
 const KNOWN_WITHIN: Duration = Duration::from_secs(5);
-/// Between looks at that.
+/// Interval between polls of the cluster state during that wait.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// What this node runs.
+/// This node's software version and supported formats.
 pub(crate) fn own_program() -> proto::Program {
     proto::Program {
         version: convoy_base::VERSION.to_owned(),
@@ -34,7 +35,7 @@ pub(crate) fn own_program() -> proto::Program {
     }
 }
 
-/// Every member with its program: the one that it runs, or was known with when it is not reached.
+/// Lists every member with its current version, or its last known version if it is unreachable.
 pub(crate) fn members(
     cluster: &Cluster,
     programs: &Programs,
@@ -61,7 +62,7 @@ pub(crate) fn members(
     cluster.members.iter().map(member).collect()
 }
 
-/// What may be done. Pure.
+/// Computes the target level and what blocks it. Performs no I/O.
 fn plan(level: u32, members: Vec<UpgradeMember>) -> proto::ClusterUpgradeReply {
     let target = members.iter().map(|member| member.newest_format).max().unwrap_or(level);
     let target = target.max(level);
@@ -80,8 +81,8 @@ fn objection(target: u32, member: &UpgradeMember) -> Option<String> {
             reason => format!(" ({reason})"),
         };
         return Some(format!(
-            "n{node} is not reached{why}: nobody knows with which program it comes back; start it \
-             or remove it"
+            "n{node} is unreachable{why}: it may come back with an older version; start it or \
+             remove it"
         ));
     }
     let reads = Formats { oldest: *oldest_format, newest: *newest_format };
@@ -90,7 +91,7 @@ fn objection(target: u32, member: &UpgradeMember) -> Option<String> {
     })
 }
 
-/// `cluster upgrade`.
+/// Handles `cluster upgrade`.
 pub(crate) async fn upgrade(
     ports: &Ports,
     request: proto::ClusterUpgradeRequest,
@@ -103,14 +104,14 @@ pub(crate) async fn upgrade(
         let target = reply.target;
         known_to_read(ports, target).await;
         ports.cluster.raise_level(target).await?;
-        tracing::info!("the level is raised to {target} by administrator");
+        tracing::info!("cluster level raised to {target} by administrator");
         (reply.level, reply.raised) = (target, true);
     }
     Ok(reply)
 }
 
-/// Waits until the cluster's own record of all members says that they read `format`. When it does
-/// not in time, raising the level is refused.
+/// Waits until the cluster state records that all members read `format`. After a timeout, raising
+/// the level will be rejected.
 async fn known_to_read(ports: &Ports, format: u32) {
     let until = clock::monotonic() + KNOWN_WITHIN;
     while ports.cluster.cluster().members.values().any(|member| member.level < format)
@@ -120,7 +121,7 @@ async fn known_to_read(ports: &Ports, format: u32) {
     }
 }
 
-/// Shows programs as they run now in a status, and warns when they differ.
+/// Updates a status reply with the members' current versions, and warns if they differ.
 pub(crate) fn show(status: &mut proto::ClusterStatusReply, members: &[UpgradeMember]) {
     let mut versions: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for program in members {
@@ -135,7 +136,7 @@ pub(crate) fn show(status: &mut proto::ClusterStatusReply, members: &[UpgradeMem
         let on =
             |(version, nodes): (&&str, &Vec<String>)| format!("{version} on {}", nodes.join(" "));
         let list: Vec<String> = versions.iter().map(on).collect();
-        status.warnings.push(format!("members run different programs: {}", list.join(", ")));
+        status.warnings.push(format!("members run different versions: {}", list.join(", ")));
     }
 }
 

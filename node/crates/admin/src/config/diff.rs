@@ -1,4 +1,4 @@
-//! What differs between two bundles of configuration files, as a unified diff.
+//! Unified diff of two bundles of configuration files.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,12 +6,12 @@ use std::time::Duration;
 use convoy_config::without_secrets;
 use similar::{ChangeTag, TextDiff};
 
-/// Unchanged lines around a change.
+/// Number of context lines around a change.
 const CONTEXT: usize = 3;
-/// After this time a difference need not be the smallest any more.
+/// After this time the diff algorithm gives up on finding a minimal diff.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Files of one side, and what the side is called.
+/// One side of a diff: its label and its files.
 pub(crate) struct Side {
     pub(crate) label: String,
     pub(crate) files: Vec<(String, String)>,
@@ -22,8 +22,8 @@ impl Side {
         self.files.iter().find(|(known, _)| known == name).map(|(_, text)| text.as_str())
     }
 
-    /// The name of the other side's file that stands for this one: main files may be called
-    /// differently.
+    /// Pairs up the file names of the two sides. The main files are paired even if their names
+    /// differ.
     fn names(&self, other: &Self) -> Vec<(String, String)> {
         let main = |side: &Self| side.files.first().map(|(name, _)| name.clone());
         let mains = main(self).zip(main(other));
@@ -36,7 +36,8 @@ impl Side {
     }
 }
 
-/// The difference; empty when there is none. Secrets count but are not shown unless wanted.
+/// Returns the unified diff, which is empty if the sides are equal. Secrets are compared, but
+/// masked unless `secrets` is set.
 pub(crate) fn unified(old: &Side, new: &Side, secrets: bool) -> String {
     let mut text = String::new();
     for (was, is) in old.names(new) {
@@ -71,7 +72,7 @@ fn hunks(before: &str, after: &str, secrets: bool, text: &mut String) {
     }
 }
 
-/// The text without its secrets.
+/// Returns the text with its secrets masked.
 pub(crate) fn hidden(text: &str) -> String {
     text.lines().map(|line| without_secrets(line) + "\n").collect()
 }
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_password_is_a_change_that_tells_nothing() {
+    fn a_changed_password_appears_as_a_masked_change() {
         let old = side("1", &[("c", "<smtp-user a>\npassword one\n</smtp-user>\n")]);
         let new = side("2", &[("c", "<smtp-user a>\npassword twotwo\n</smtp-user>\n")]);
         let shown = unified(&old, &new, false);

@@ -1,6 +1,6 @@
-//! `config push` and `config rollback`: a configuration becomes that of all nodes when every
-//! member has read it together with its own file and found nothing wrong. The change itself is one
-//! log entry, made only if no other version became active meanwhile.
+//! Two-phase configuration rollout for `config push` and `config rollback`. Every member first
+//! checks the configuration together with its local file. It is then committed as one log entry,
+//! but only if no other version became active meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,19 +21,20 @@ use super::versions;
 use crate::node::control::is_valid;
 use crate::service::Ports;
 
-/// How long a member may take to read a configuration.
+/// Timeout for a member's check of a configuration.
 const VERIFY_DEADLINE: Duration = Duration::from_secs(10);
-/// How long members may take to apply a version and to put it to use.
+/// Timeout for the members to apply and activate a version.
 const SWITCH_DEADLINE: Duration = Duration::from_secs(20);
-/// How much longer the answer of another node may be on its way.
+/// Additional time for another node's reply to arrive.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(2);
-/// How long a change may wait for a leader, and between two tries.
+/// How long a proposal is retried while there is no leader. The next constant is the retry
+/// interval.
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(10);
 const PROPOSE_AGAIN: Duration = Duration::from_millis(200);
-/// Longest comment in bytes.
+/// Maximum length of a comment, in bytes.
 const MAX_COMMENT_BYTES: usize = 1_000;
 
-/// What is to become active.
+/// A configuration to activate, with the options of the push.
 struct Plan {
     bundle: Bundle,
     author: String,
@@ -42,7 +43,7 @@ struct Plan {
     skip_unreachable: bool,
 }
 
-/// Checks a bundle everywhere and makes it active.
+/// Checks a bundle on all members and activates it.
 pub(crate) async fn push(
     ports: &Ports,
     request: proto::ConfigPushRequest,
@@ -52,15 +53,16 @@ pub(crate) async fn push(
     let bundle = bundle(request.bundle)?;
     if bundle.is_blank() {
         return Err(Status::invalid_argument(
-            "nothing was changed: the configuration is empty, and with it nobody could send mail. \
-             If it comes from standard input, see that it arrives (kubectl exec needs -i)",
+            "nothing was changed: the configuration is empty, so no client could send mail. If \
+             it comes from standard input, check that the input is passed on (kubectl exec needs \
+             -i)",
         ));
     }
     let is_masked = |(_, text): &&(String, String)| text.lines().any(has_masked_secret);
     if let Some((name, _)) = bundle.files().iter().find(is_masked) {
         return Err(Status::invalid_argument(format!(
-            "nothing was changed: {name} has ******** in the place of a secret. \
-             `mtactl config show --secrets` prints a configuration that can be pushed"
+            "nothing was changed: {name} has ******** instead of a secret. `mtactl config show \
+             --secrets` prints a configuration that can be pushed"
         )));
     }
     let missing = missing(&bundle, asked).await?;
@@ -77,14 +79,14 @@ pub(crate) async fn push(
     carry_out(ports, plan).await
 }
 
-/// Makes the text of an old version active again, as a new version.
+/// Reactivates an earlier version by pushing its files as a new version.
 pub(crate) async fn rollback(
     ports: &Ports,
     request: proto::ConfigRollbackRequest,
     author: String,
 ) -> Result<proto::ConfigPushReply, Status> {
     if request.version == 0 {
-        return Err(Status::invalid_argument("say which version to go back to"));
+        return Err(Status::invalid_argument("a version to roll back to is required"));
     }
     let old = versions::configuration(ports, request.version).await?;
     let comment = match request.comment {
@@ -101,14 +103,14 @@ pub(crate) async fn rollback(
     carry_out(ports, plan).await
 }
 
-/// The files of a request.
+/// Converts the files of a request to a bundle.
 pub(crate) fn bundle(bundle: Option<proto::ConfigBundle>) -> Result<Bundle, Status> {
     let files = bundle.unwrap_or_default().files;
     Bundle::new(files.into_iter().map(|file| (file.name, file.text)).collect())
         .map_err(crate::rpc::reply::refused)
 }
 
-/// What a bundle includes and does not hold.
+/// The includes that a bundle refers to but does not contain.
 pub(crate) async fn missing(bundle: &Bundle, asked: Vec<String>) -> Result<Vec<String>, Status> {
     let bundle = bundle.clone();
     tokio::task::spawn_blocking(move || bundle.missing(&asked))
@@ -116,7 +118,7 @@ pub(crate) async fn missing(bundle: &Bundle, asked: Vec<String>) -> Result<Vec<S
         .map_err(|error| Status::internal(error.to_string()))
 }
 
-/// Reads a bundle on this node alone, for another one.
+/// Checks a bundle on this node, on behalf of the node that is pushing it.
 pub(crate) async fn verify(
     ports: &Ports,
     request: proto::ConfigVerifyRequest,
@@ -126,7 +128,7 @@ pub(crate) async fn verify(
     Ok(proto::ConfigVerifyReply { diagnostics })
 }
 
-/// Waits until this node has tried a version.
+/// Waits until this node has tried to activate a version.
 pub(crate) async fn wait(
     ports: &Ports,
     request: proto::ConfigAwaitRequest,
@@ -134,7 +136,7 @@ pub(crate) async fn wait(
     let limit = Duration::from_millis(request.wait_ms.into()).min(SWITCH_DEADLINE);
     let mut in_force = ports.runtime.in_force();
     let tried = in_force.wait_for(|state| state.tried >= request.version);
-    // What is so at the end of the time is said, too.
+    // After a timeout, the current state is reported all the same.
     let _late = tokio::time::timeout(limit, tried).await.is_err();
     let state = ports.runtime.in_force().borrow().clone();
     proto::ConfigAwaitReply { running: state.version, tried: state.tried, refused: state.refused }
@@ -144,7 +146,7 @@ async fn carry_out(ports: &Ports, plan: Plan) -> Result<proto::ConfigPushReply, 
     use proto::ConfigOutcome as Outcome;
     if plan.comment.len() > MAX_COMMENT_BYTES {
         return Err(Status::invalid_argument(format!(
-            "a comment has at most {MAX_COMMENT_BYTES} bytes"
+            "the comment is longer than {MAX_COMMENT_BYTES} bytes"
         )));
     }
     let cluster = ports.meta.cluster().borrow().clone();
@@ -185,8 +187,9 @@ async fn carry_out(ports: &Ports, plan: Plan) -> Result<proto::ConfigPushReply, 
     }
 }
 
-/// The number of the new version; none when another one became active. While a leader is being
-/// elected it is tried again: the version that it was made from lets it happen once only.
+/// Commits the configuration and returns its version, or `None` if another version became active
+/// first. The proposal is retried during a leader election; the expected version ensures that it
+/// takes effect at most once.
 async fn propose(ports: &Ports, expected: u64, plan: Plan) -> Result<Option<u64>, Status> {
     let configuration = Configuration {
         version: expected + 1,
@@ -221,14 +224,14 @@ async fn propose(ports: &Ports, expected: u64, plan: Plan) -> Result<Option<u64>
             Err(ReportError::LostLeadership) => {
                 return Err(Status::unavailable(
                     "the change was not confirmed: `mtactl config history` shows whether it was \
-                     made; if not, too few nodes are up",
+                     made; if it was not, too few nodes are up",
                 ));
             }
         }
     }
 }
 
-/// The version, if it is this one that became active, by a try whose answer was lost.
+/// Returns the version if `pushed` was committed by an earlier attempt whose reply was lost.
 async fn earlier(ports: &Ports, pushed: Configuration) -> Option<u64> {
     let version = pushed.version;
     let mut cluster = ports.meta.cluster();
@@ -238,7 +241,7 @@ async fn earlier(ports: &Ports, pushed: Configuration) -> Option<u64> {
     (ports.meta.configuration(version).await? == pushed).then_some(version)
 }
 
-/// All members, this one first, and then in the order of their numbers.
+/// Checks a bundle on all members. This node's result comes first, then the others by node id.
 pub(crate) async fn verify_everywhere(
     ports: &Ports,
     cluster: &Cluster,
@@ -285,7 +288,7 @@ async fn verify_there(
     member
 }
 
-/// Fills in what each member that answered runs with, once it has tried the version.
+/// Waits until each reachable member has tried the version, and records which version it runs.
 pub(crate) async fn await_everywhere(
     ports: &Ports,
     version: u64,
@@ -317,7 +320,7 @@ pub(crate) async fn await_everywhere(
     }
 }
 
-/// Calls the administration of another node.
+/// Calls the admin service of another node, with a timeout.
 async fn ask<T>(
     ports: &Ports,
     node: NodeId,

@@ -1,4 +1,5 @@
-//! `config show`, `config history`, `config diff`: the versions of the shared configuration.
+//! The `config show`, `config history` and `config diff` calls on the versions of the shared
+//! configuration.
 
 use convoy_config::Bundle;
 use convoy_proto::admin as proto;
@@ -9,12 +10,12 @@ use super::diff::{self, Side};
 use super::push::{bundle, missing};
 use crate::service::Ports;
 
-/// A version with its text.
+/// Loads a version with its files. Version 0 means the active one.
 pub(crate) async fn configuration(ports: &Ports, version: u64) -> Result<Configuration, Status> {
     let cluster = ports.meta.cluster().borrow().clone();
     let Some(active) = &cluster.configuration else {
         return Err(Status::failed_precondition(
-            "no configuration has been pushed: the node's own file is all that there is",
+            "no configuration has been pushed: the node uses only its local file",
         ));
     };
     if version == 0 || version == active.version {
@@ -22,12 +23,13 @@ pub(crate) async fn configuration(ports: &Ports, version: u64) -> Result<Configu
     }
     ports.meta.configuration(version).await.ok_or_else(|| {
         Status::failed_precondition(format!(
-            "there is no version {version} any more or yet: `mtactl config history` lists them"
+            "there is no version {version}: `mtactl config history` lists the versions that are \
+             kept"
         ))
     })
 }
 
-/// One version as a text.
+/// Returns the text of one version.
 pub(crate) async fn show(
     ports: &Ports,
     request: proto::ConfigShowRequest,
@@ -55,7 +57,7 @@ pub(crate) async fn show(
     })
 }
 
-/// All versions that are kept.
+/// Lists all versions that are kept.
 pub(crate) fn history(ports: &Ports) -> proto::ConfigHistoryReply {
     let cluster = ports.meta.cluster().borrow().clone();
     let in_force = ports.runtime.in_force().borrow().clone();
@@ -72,7 +74,7 @@ pub(crate) fn history(ports: &Ports) -> proto::ConfigHistoryReply {
     }
 }
 
-/// What differs between two versions, or between a version and files.
+/// Computes the diff between two versions, or between a version and a bundle of files.
 pub(crate) async fn diff(
     ports: &Ports,
     request: proto::ConfigDiffRequest,
@@ -90,7 +92,7 @@ pub(crate) async fn diff(
     Ok(proto::ConfigDiffReply { missing, text })
 }
 
-/// One side, and what its bundle lacks.
+/// Loads one side of a diff, and lists the includes that its bundle lacks.
 async fn side(
     ports: &Ports,
     side: Option<proto::ConfigSide>,

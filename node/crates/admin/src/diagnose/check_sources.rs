@@ -1,5 +1,5 @@
-//! `check sources`: what receivers look up about the addresses that mail comes from. Many refuse mail from
-//! one without a name that leads back to it, or from one on a blocklist.
+//! The `check sources` call: forward-confirmed reverse DNS and DNS blocklist checks of the source
+//! addresses. Many receivers reject mail from an address that fails them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,26 +13,26 @@ use tonic::Status;
 use crate::rpc::reply::refused;
 use crate::service::Ports;
 
-/// Addresses that are looked up at the same time.
+/// Number of addresses looked up concurrently.
 const AT_ONCE: usize = 16;
-/// Names of one address that are followed; more than one is rare.
+/// Maximum number of PTR names checked per address. More than one is rare.
 const NAMES_MAX: usize = 10;
-/// Blocklists that are asked about each address.
+/// Maximum number of blocklists queried for each address.
 const LISTS_MAX: usize = 20;
-/// Every list has it, so that others see that it is one, and answers (RFC 5782 5).
+/// The test entry that every working blocklist contains (RFC 5782 5).
 const ALWAYS_LISTED: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 
-/// An address, and the name that it greets with.
+/// A source address and its HELO name.
 type Source = (IpAddr, String);
 
-/// Looks up all source addresses, or those of one virtual MTA.
+/// Checks all source addresses, or those of one virtual MTA.
 pub(crate) async fn check(
     ports: &Ports,
     request: proto::CheckSourcesRequest,
 ) -> Result<proto::CheckSourcesReply, Status> {
     let proto::CheckSourcesRequest { vmta, blocklists } = request;
     if blocklists.len() > LISTS_MAX || blocklists.iter().any(String::is_empty) {
-        return Err(refused(format_args!("name 1 to {LISTS_MAX} blocklists, or none")));
+        return Err(refused(format_args!("give at most {LISTS_MAX} blocklists, none with an empty name")));
     }
     let config = ports.runtime.config();
     if !vmta.is_empty() && !config.vmtas.contains_key(&vmta) {
@@ -45,7 +45,7 @@ pub(crate) async fn check(
     Ok(proto::CheckSourcesReply { sources: stream::iter(checks).buffered(AT_ONCE).collect().await })
 }
 
-/// Each source with the virtual MTAs that have it. None wanted means all.
+/// Maps each source to the virtual MTAs that use it. An empty `wanted` selects all virtual MTAs.
 fn sources(config: &Config, wanted: &str) -> BTreeMap<Source, Vec<String>> {
     let mut found: BTreeMap<Source, Vec<String>> = BTreeMap::new();
     for (name, vmta) in &config.vmtas {
@@ -79,13 +79,13 @@ async fn look_up(
     let mut astray = Vec::new();
     for name in names.iter().take(NAMES_MAX) {
         let Some(fault) = leads_astray(dns, name, address).await else {
-            // One that leads back is enough.
+            // One PTR name that resolves back to the address is enough.
             astray.clear();
             break;
         };
-        astray.push(format!("it is called {fault}"));
+        astray.push(format!("its reverse DNS name is {fault}"));
     }
-    // A name that is told of already need not be told of twice.
+    // Do not report the HELO name again if it was already reported as a PTR name.
     let is_told = !astray.is_empty() && names.contains(&greeting);
     faults.extend(astray);
     if !is_told {
@@ -98,38 +98,39 @@ async fn look_up(
     proto::CheckedSource { address: address.to_string(), greeting, vmtas, names, faults }
 }
 
-/// Why a name does not lead to an address.
+/// Describes the problem if `name` does not resolve to `address`.
 async fn leads_astray(dns: &dyn Resolve, name: &str, address: IpAddr) -> Option<String> {
     match dns.addresses_in(name.to_owned(), Family::of(&address)).await {
         Ok(found) if found.contains(&address) => None,
-        Ok(found) => Some(format!("{name}, which leads to {}", joined(&found))),
+        Ok(found) => Some(format!("{name}, which resolves to {}", joined(&found))),
         Err(DnsError::NoSuchDomain | DnsError::NoRecords) => {
             Some(format!("{name}, which has no such address"))
         }
-        Err(DnsError::Temporary(why)) => Some(format!("{name}, which is not to be found: {why}")),
+        Err(DnsError::Temporary(why)) => Some(format!("{name}, which cannot be resolved: {why}")),
     }
 }
 
-/// What a blocklist says of an address, if it is not that all is well (RFC 5782).
+/// Queries a blocklist for an address (RFC 5782). Returns `None` if the list works and the address
+/// is not on it.
 async fn listed(dns: &dyn Resolve, list: &str, address: IpAddr) -> Option<String> {
     let ask = |address| dns.addresses_in(format!("{}.{list}", reversed(address)), Family::V4);
     let found = match ask(address).await {
         Ok(found) => found,
         Err(DnsError::Temporary(why)) => return Some(format!("{list} does not answer: {why}")),
-        // A name that was mistyped has nothing against anybody.
+        // A mistyped zone lists no address, so check that the test entry exists.
         Err(DnsError::NoSuchDomain | DnsError::NoRecords) => {
             let test = ask(ALWAYS_LISTED).await;
             let is_none = matches!(test, Err(DnsError::NoSuchDomain | DnsError::NoRecords));
-            return is_none.then(|| format!("{list} is no blocklist: it does not have 127.0.0.2"));
+            return is_none.then(|| format!("{list} is not a blocklist: it does not list 127.0.0.2"));
         }
     };
     let codes = joined(&found);
-    // By these, large lists refuse to answer name servers that many use.
+    // Large lists return these codes to refuse queries from public resolvers.
     let refuses = codes.contains("127.255.255.");
     Some(match found.iter().all(IpAddr::is_loopback) {
         true if refuses => format!("{list} does not answer this node's name server ({codes})"),
         true => format!("listed by {list} ({codes})"),
-        false => format!("{list} is no blocklist: it answers {codes}"),
+        false => format!("{list} is not a blocklist: it answers {codes}"),
     })
 }
 
@@ -137,7 +138,7 @@ fn joined(addresses: &[IpAddr]) -> String {
     addresses.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// An address as blocklists name it.
+/// Formats an address in the reversed form of blocklist queries.
 fn reversed(address: IpAddr) -> String {
     let parts: Vec<String> = match address {
         IpAddr::V4(v4) => v4.octets().iter().rev().map(u8::to_string).collect(),
@@ -157,7 +158,8 @@ mod tests {
 
     use super::*;
 
-    /// Knows one.example and two.example, of which only the first leads back, and two lists.
+    /// A fake resolver with two blocklists, and the names one.example and two.example, of which
+    /// only the first is forward-confirmed.
     struct Zone;
 
     impl Resolve for Zone {
@@ -193,20 +195,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_needs_a_name_that_leads_back_and_a_place_on_no_list() {
+    async fn an_address_needs_forward_confirmed_reverse_dns_and_no_listing() {
         for (address, greeting, lists, expected) in [
             ("192.0.2.1", "one.example", "", &[][..]),
             (
                 "192.0.2.1",
                 "two.example",
                 "",
-                &["it greets as two.example, which leads to 192.0.2.9"],
+                &["it greets as two.example, which resolves to 192.0.2.9"],
             ),
             (
                 "192.0.2.2",
                 "two.example",
                 "list.example",
-                &["it is called two.example, which leads to 192.0.2.9"],
+                &["its reverse DNS name is two.example, which resolves to 192.0.2.9"],
             ),
             (
                 "192.0.2.3",
@@ -221,9 +223,9 @@ mod tests {
                 &[
                     "listed by list.example (127.0.0.2)",
                     "large.example does not answer this node's name server (127.255.255.254)",
-                    "shop.example is no blocklist: it answers 198.51.100.1",
+                    "shop.example is not a blocklist: it answers 198.51.100.1",
                     "slow.example does not answer: time-out",
-                    "typo.example is no blocklist: it does not have 127.0.0.2",
+                    "typo.example is not a blocklist: it does not list 127.0.0.2",
                 ],
             ),
         ] {
@@ -235,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn sources_are_named_once_with_all_who_have_them() {
+    fn each_source_is_listed_once_with_its_virtual_mtas() {
         let text = "host-name MTA.example\nsmtp-source-host 192.0.2.1\n\
                     <virtual-mta b>\n host-name b.example\n smtp-source-host 192.0.2.2\n\
                     </virtual-mta>\n<virtual-mta a>\n smtp-source-host 192.0.2.2 b.example\n\
@@ -250,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_name_addresses_backwards() {
+    fn blocklist_queries_reverse_the_address() {
         assert_eq!(reversed("192.0.2.1".parse().unwrap()), "1.2.0.192");
         let expected = format!("7.0.0.0.{}8.b.d.0.1.0.0.2", "0.".repeat(20));
         assert_eq!(reversed("2001:db8::7".parse().unwrap()), expected);

@@ -1,4 +1,5 @@
-//! The keys that sign for a domain, and whether receivers can verify by what the DNS has of them.
+//! The `dkim check` call: finds a domain's DKIM signing keys and checks that receivers can verify
+//! them with the published DNS records.
 
 use convoy_base::id::DEFAULT_VMTA;
 use convoy_config::settings::SigningKey;
@@ -10,10 +11,10 @@ use tonic::Status;
 use crate::service::Ports;
 use crate::tls::mta_sts_tlsrpt::domain;
 
-/// Keys of one reply; more than a few fit a domain by mistake.
+/// Maximum number of keys in a reply. More than a few match a domain only by mistake.
 const KEYS_MAX: usize = 20;
 
-/// Looks up the records of all keys that fit.
+/// Looks up the DNS records of all keys that match the domain.
 pub(crate) async fn keys(
     ports: &Ports,
     request: proto::DkimKeysRequest,
@@ -40,7 +41,7 @@ async fn look_up(ports: &Ports, signing: SigningKey) -> proto::DkimKey {
             (Vec::new(), faults(&key, &[], signs_reports))
         }
         Err(DnsError::Temporary(why)) => {
-            (Vec::new(), vec![format!("it cannot be looked up: {why}")])
+            (Vec::new(), vec![format!("the DNS lookup failed: {why}")])
         }
     };
     proto::DkimKey {

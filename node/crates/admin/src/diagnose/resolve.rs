@@ -1,7 +1,8 @@
-//! `resolve` and `trace`: what happens, or would happen, when a queue is sent.
+//! The `resolve` and `trace` calls, which show what would happen, and what does happen, when a
+//! queue is delivered.
 //!
-//! `resolve --connect` greets each host and tries its encryption as mail would find it: no mail is
-//! sent, and what it learns is shown and not kept.
+//! `resolve --connect` greets each host and negotiates TLS as a delivery would. It sends no mail,
+//! and its results are shown but not stored.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -27,11 +28,11 @@ use crate::rpc::reply::{Stream, refused, stream};
 use crate::service::Ports;
 use crate::tls::mta_sts_tlsrpt;
 
-/// Hosts and addresses looked at in one run.
+/// Maximum number of hosts and of addresses examined in one run.
 const MOST_HOSTS: usize = 30;
 
-/// Follows the next connection of a queue, on whichever node that is. The queue is tried at once,
-/// so that there is one.
+/// Traces the next connection of a queue, on whichever node makes it. The queue is retried at once,
+/// so that there is a connection.
 pub(crate) async fn trace(
     ports: &Arc<Ports>,
     scope: Scope,
@@ -55,7 +56,7 @@ pub(crate) async fn trace(
     notes.extend(
         missing
             .into_iter()
-            .map(|gone| format!("connections of n{} are not seen: {}", gone.node, gone.reason)),
+            .map(|gone| format!("connections of n{} cannot be traced: {}", gone.node, gone.reason)),
     );
     ports.delivery.wake(queue);
     let own = ReceiverStream::new(lines)
@@ -76,7 +77,7 @@ pub(crate) async fn trace(
     }))
 }
 
-/// The queue that is asked about, as its name is kept.
+/// Parses a single queue name without wildcards, and normalizes its domain.
 fn one_queue(name: &str) -> Result<QueueName, Status> {
     if QueuePattern::parse(name).map_err(refused)?.is_open() {
         return Err(Status::invalid_argument("name one queue: DOMAIN or DOMAIN/VMTA, without *"));
@@ -85,12 +86,12 @@ fn one_queue(name: &str) -> Result<QueueName, Status> {
     Ok(QueueName { domain: mta_sts_tlsrpt::domain(&queue.domain)?, vmta: queue.vmta })
 }
 
-/// Says where the mail of a queue is that is not in it.
+/// A note that names the shared queue, if the requested queue's mail is held there.
 fn elsewhere(asked: &QueueName, home: &QueueName) -> Option<String> {
-    (home != asked).then(|| format!("{} has its mail in the queue {home}", asked.domain))
+    (home != asked).then(|| format!("mail for {} is in the queue {home}", asked.domain))
 }
 
-/// Passes on the stream that has a line first, and leaves the others.
+/// Forwards the stream that yields a line first, and drops the others.
 async fn follow_first(
     mut all: Vec<BoxStream<'static, Result<proto::TraceLine, Status>>>,
     items: &Steps<proto::TraceLine>,
@@ -101,7 +102,8 @@ async fn follow_first(
         }
         let (first, at, _) = select_all(all.iter_mut().map(|lines| lines.next())).await;
         let lines = all.swap_remove(at);
-        // A node that goes away while it waits takes its connection with it.
+        // A stream that ends or fails before its first line, because its node went down, is
+        // discarded.
         if let Some(Ok(line)) = first {
             if items.send(Ok(line)).await.is_err() {
                 return Ok(());
@@ -120,17 +122,17 @@ async fn follow_first(
 
 type Steps<T> = mpsc::Sender<Result<T, Status>>;
 
-/// How a domain is reached, as the settings of the queue say that has its mail.
+/// The route to a domain, according to the settings of the queue that holds its mail.
 struct Route {
     asked: QueueName,
-    /// Whose exchangers get the mail.
+    /// The domain whose MX hosts receive the mail.
     domain: String,
-    /// Only SMTP asks for exchangers.
+    /// The delivery type. MX records are looked up only for SMTP.
     delivery_type: DeliveryType,
-    /// `smtp-hosts`, level by level; empty means the exchangers of the domain.
+    /// The `smtp-hosts` entries, by preference level. If empty, the domain's MX hosts are used.
     hosts: Vec<Vec<RouteHost>>,
     port: u16,
-    /// What to do with each host.
+    /// The template for the probe of each host.
     visit: Visit,
 }
 
@@ -139,7 +141,7 @@ impl Route {
         let queue = ports.delivery.home(asked.clone()).await;
         let config = ports.runtime.config();
         let settings = config.queue(&queue.domain, &queue.vmta);
-        // In the queue of a rollup, each domain has its own exchangers.
+        // In a rollup queue, each domain keeps its own MX hosts.
         let target = config.queue_domain(&asked.domain, &asked.vmta);
         let domain = if is_rollup(&target) { asked.domain.clone() } else { target };
         Self {
@@ -161,15 +163,15 @@ impl Route {
     }
 }
 
-/// A host to look at.
+/// A host to resolve and probe.
 struct Stop {
     host: String,
     port: u16,
-    /// The domain whose mail exchanger it is.
+    /// The domain for which the host is an MX, if any.
     domain: Option<String>,
 }
 
-/// Tells how a domain would be reached.
+/// Streams the steps by which a domain would be reached.
 pub(crate) fn resolve(
     ports: &Arc<Ports>,
     request: proto::ResolveRequest,
@@ -180,16 +182,16 @@ pub(crate) fn resolve(
     Ok(stream(move |items| async move {
         let teller = Teller { items };
         let route = Route::of(&ports, asked, &request).await;
-        // An early end means that nobody listens any more.
+        // An error only means that the client has disconnected.
         let _told = follow(&teller, &route, &ports).await;
         Ok(())
     }))
 }
 
-/// The client went away.
+/// The client has disconnected.
 struct Gone;
 
-/// Sends steps.
+/// Sends resolution steps to the client.
 struct Teller {
     items: Steps<proto::ResolveStep>,
 }
@@ -212,7 +214,7 @@ impl Teller {
 async fn follow(teller: &Teller, route: &Route, ports: &Ports) -> Result<(), Gone> {
     let dns = ports.dns.as_ref();
     if let Some(text) = elsewhere(&route.asked, &route.visit.queue) {
-        teller.fact(format!("{text}, by whose settings it is sent")).await?;
+        teller.fact(format!("{text}, whose settings apply")).await?;
     }
     if let Some(text) = not_by_smtp(&route.delivery_type) {
         teller.fact(text).await?;
@@ -226,13 +228,13 @@ async fn follow(teller: &Teller, route: &Route, ports: &Ports) -> Result<(), Gon
     let mut left = MOST_HOSTS;
     let mut targets = Vec::new();
     if route.hosts.is_empty() && is_rollup(&route.domain) {
-        let text = "has the mail of many domains, each with its own exchangers: name one of them";
+        let text = "holds the mail of many domains, each with its own MX hosts: name one of them";
         return teller.problem(format!("{} {text}", route.domain)).await;
     }
     if route.hosts.is_empty() {
         exchangers(teller, route, dns, &route.domain, &mut targets).await?;
     } else {
-        teller.fact("smtp-hosts is set: the exchangers of the domain are not asked".into()).await?;
+        teller.fact("smtp-hosts is set: the domain's MX records are not used".into()).await?;
         for host in route.hosts.iter().flatten() {
             routed(teller, route, dns, host, &mut targets).await?;
         }
@@ -241,7 +243,7 @@ async fn follow(teller: &Teller, route: &Route, ports: &Ports) -> Result<(), Gon
     for stop in targets {
         for address in addresses(teller, dns, &stop.host).await? {
             if left == 0 {
-                return teller.fact(format!("only {MOST_HOSTS} addresses are looked at")).await;
+                return teller.fact(format!("only the first {MOST_HOSTS} addresses are checked")).await;
             }
             left -= 1;
             if connect || use_dane || use_mta_sts {
@@ -252,7 +254,7 @@ async fn follow(teller: &Teller, route: &Route, ports: &Ports) -> Result<(), Gon
     Ok(())
 }
 
-/// What becomes of mail that no mail server gets; nothing when one does.
+/// Describes what happens to mail of a non-SMTP delivery type. Returns `None` for SMTP.
 fn not_by_smtp(delivery_type: &DeliveryType) -> Option<String> {
     Some(match delivery_type {
         DeliveryType::Smtp => return None,
@@ -265,7 +267,7 @@ fn not_by_smtp(delivery_type: &DeliveryType) -> Option<String> {
         DeliveryType::File { destination, .. } => format!("type file: mail goes to {destination}"),
         DeliveryType::Pipe { command } => {
             let program = command.first().map_or("a program", String::as_str);
-            format!("type pipe: mail is given to {program}")
+            format!("type pipe: mail is piped to {program}")
         }
         DeliveryType::Http(to) => format!("type http-delivery: mail is posted to {}", to.url),
         DeliveryType::Aside => "nothing is sent from this queue".to_owned(),
@@ -275,7 +277,7 @@ fn not_by_smtp(delivery_type: &DeliveryType) -> Option<String> {
     })
 }
 
-/// One entry of `smtp-hosts`.
+/// Adds the targets for one `smtp-hosts` entry.
 async fn routed(
     teller: &Teller,
     route: &Route,
@@ -306,7 +308,8 @@ async fn routed(
     Ok(())
 }
 
-/// Mail exchangers in order of preference; the domain itself when it has none (RFC 5321 5.1).
+/// Adds the domain's MX hosts in order of preference, or the domain itself if it has no MX record
+/// (RFC 5321 5.1).
 async fn exchangers(
     teller: &Teller,
     route: &Route,
@@ -359,7 +362,7 @@ async fn addresses(teller: &Teller, dns: &dyn Resolve, host: &str) -> Result<Vec
     }
 }
 
-/// What mail would find there.
+/// Probes one address of a host, and forwards the steps to the client.
 async fn visit(
     teller: &Teller,
     route: &Route,

@@ -1,4 +1,5 @@
-//! `check spf`: what receivers make of mail that a client sends for a domain, by the domain's policy.
+//! The `check spf` call: evaluates SPF (RFC 7208) for a client address and sender, as a receiver
+//! would.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -13,12 +14,12 @@ use tonic::Status;
 use crate::rpc::reply::refused;
 use crate::service::Ports;
 
-/// A policy may ask a hundred questions.
+/// Timeout for the evaluation, which can need a hundred DNS queries.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Characters that are told of an answer.
+/// Maximum number of characters shown of a DNS query and its result.
 const SHOWN_CHARS: usize = 500;
 
-/// Judges one client.
+/// Evaluates SPF for one client address.
 pub(crate) async fn check(
     ports: &Ports,
     request: proto::SpfRequest,
@@ -27,17 +28,17 @@ pub(crate) async fn check(
     let address: IpAddr =
         client.parse().map_err(|_| refused(format_args!("`{client}` is not an IP address")))?;
     let sender = ReversePath::parse(&sender)
-        .map_err(|error| refused(format_args!("`{sender}` is no sender: {error}")))?;
+        .map_err(|error| refused(format_args!("`{sender}` is not a valid sender: {error}")))?;
     let facts = Facts::new(address, &helo, &sender);
     let domain = facts.domain.clone();
     let mut dns = Told { dns: &*ports.dns, asked: Vec::new() };
     let judged = tokio::time::timeout(PATIENCE, judge(facts, VOIDS_MAX, &mut dns)).await;
-    let late = |_| Judgement::new(Verdict::TempError, "the DNS took too long");
+    let late = |_| Judgement::new(Verdict::TempError, "the DNS lookups timed out");
     let Judgement { verdict, reason } = judged.unwrap_or_else(late);
     Ok(proto::SpfReply { domain, verdict: verdict.name().to_owned(), reason, asked: dns.asked })
 }
 
-/// The DNS for a policy, and what it was asked.
+/// A resolver for the SPF evaluation that logs each query and its result.
 struct Told<'a> {
     dns: &'a dyn Resolve,
     asked: Vec<String>,
@@ -85,13 +86,13 @@ mod tests {
     use crate::testing::Dns;
 
     #[tokio::test]
-    async fn a_client_is_judged_by_the_policy_and_the_questions_are_told() {
+    async fn spf_is_evaluated_and_its_dns_queries_are_reported() {
         for (client, sender, verdict, questions) in [
             ("192.0.2.7", "a@policy.example", Verdict::Pass, 1),
             ("127.0.0.1", "a@policy.example", Verdict::Pass, 3),
             ("198.51.100.1", "a@policy.example", Verdict::Fail, 3),
             ("192.0.2.7", "a@yahoo.com", Verdict::None, 1),
-            // Without a sender the greeting counts.
+            // Without a sender, the HELO name is checked.
             ("192.0.2.7", "", Verdict::Pass, 1),
         ] {
             let sender = ReversePath::parse(sender).unwrap();

@@ -1,5 +1,5 @@
-//! `reload`, `config check`, `show settings`, `rotate` and `drain`: passed on to
-//! their owners.
+//! Node control calls: `reload`, `config check`, `show settings`, `rotate`, `clear dnscache` and
+//! `drain`. Each is delegated to the module that implements it.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,17 +14,17 @@ use crate::rpc::caller;
 use crate::rpc::fan_out::{self, Scope};
 use crate::service::Ports;
 
-/// Settings in force for the mail of a domain.
+/// The effective settings for a domain's mail.
 pub(crate) async fn settings(
     ports: &Ports,
     request: proto::SettingsRequest,
 ) -> Result<proto::SettingsReply, Status> {
     if request.domain.is_empty() {
-        return Err(Status::invalid_argument("say which domain: show settings DOMAIN[/VMTA]"));
+        return Err(Status::invalid_argument("a domain is required: show settings DOMAIN[/VMTA]"));
     }
     let vmta = if request.vmta.is_empty() { DEFAULT_VMTA.to_owned() } else { request.vmta };
     let mut queue = QueueName { domain: request.domain.to_ascii_lowercase(), vmta };
-    // `*` is no domain: who writes it wants to see what holds for the virtual MTA.
+    // A `*` asks for the settings of the virtual MTA, so there is no shared queue to look up.
     if !queue.domain.contains('*') {
         queue = ports.delivery.home(queue).await;
     }
@@ -33,7 +33,7 @@ pub(crate) async fn settings(
     Ok(settings)
 }
 
-/// Passwords are not shown, whatever the configuration hands out.
+/// Masks a password, even if the configuration module returned it in plaintext.
 fn hide_password(setting: &mut proto::Setting) {
     let is_given = !setting.value.is_empty() && setting.value != "\"\"";
     if is_given && setting.name.ends_with("password") {
@@ -41,10 +41,10 @@ fn hide_password(setting: &mut proto::Setting) {
     }
 }
 
-/// A node may take so long to read a configuration with all that it names.
+/// Timeout for a node to read its configuration and all the files that it refers to.
 const RELOAD_DEADLINE: Duration = Duration::from_secs(60);
 
-/// Reads the configuration again, on all nodes that are meant.
+/// Reloads the configuration on all nodes in `scope`.
 pub(crate) async fn reload(ports: &Ports, scope: Scope) -> Result<proto::ReloadReply, Status> {
     let others = fan_out::ask(ports, scope, RELOAD_DEADLINE, |mut peer| async move {
         Ok(peer.reload(proto::ReloadRequest {}).await?.into_inner())
@@ -73,7 +73,8 @@ async fn reload_here(ports: &Ports) -> Result<proto::ReloadReply, Status> {
     Ok(proto::ReloadReply { applied, diagnostics, ..proto::ReloadReply::default() })
 }
 
-/// Files of the node are checked for administrators alone, and so are texts, which may include some.
+/// Requires the admin role for checking a file on the node, or a text, which can include such
+/// files.
 pub(crate) fn may_check(request: &Request<proto::ConfigCheckRequest>) -> Result<(), Status> {
     let running = proto::config_check_request::What::Path(String::new());
     match &request.get_ref().what {
@@ -82,7 +83,7 @@ pub(crate) fn may_check(request: &Request<proto::ConfigCheckRequest>) -> Result<
     }
 }
 
-/// Reads a configuration without putting it to use.
+/// Checks a configuration without applying it.
 pub(crate) async fn config_check(
     ports: &Ports,
     request: proto::ConfigCheckRequest,
@@ -97,12 +98,12 @@ pub(crate) async fn config_check(
     Ok(proto::ConfigCheckReply { valid: is_valid(&diagnostics), diagnostics })
 }
 
-/// Warnings keep no configuration from being used.
+/// Whether there are no errors. Warnings do not prevent a configuration from being used.
 pub(crate) fn is_valid(diagnostics: &[proto::Diagnostic]) -> bool {
     !diagnostics.iter().any(|one| one.severity() == proto::Severity::Error)
 }
 
-/// Begins new accounting files.
+/// Rotates accounting files.
 pub(crate) async fn rotate_acct(
     ports: &Ports,
     file: String,
@@ -111,7 +112,7 @@ pub(crate) async fn rotate_acct(
     Ok(proto::RotateAcctReply { rotated })
 }
 
-/// Begins a new log file, on all nodes that are meant.
+/// Rotates the log file on all nodes in `scope`.
 pub(crate) async fn rotate_log(
     ports: &Ports,
     scope: Scope,
@@ -124,7 +125,7 @@ pub(crate) async fn rotate_log(
     Ok(proto::RotateLogReply { missing })
 }
 
-/// Forgets one domain, or all names where none is given, on all nodes that are meant.
+/// Clears the DNS cache for one domain, or entirely if none is given, on all nodes in `scope`.
 pub(crate) async fn clear_dns_cache(
     ports: &Ports,
     scope: Scope,
@@ -144,8 +145,8 @@ pub(crate) async fn clear_dns_cache(
     proto::ClearDnsCacheReply { missing }
 }
 
-/// Hands everything over to other nodes.
+/// Stops accepting mail and transfers all leadership to other nodes.
 pub(crate) async fn drain(ports: &Ports) -> Result<proto::DrainReply, Status> {
-    tracing::info!("drain asked for by administrator");
+    tracing::info!("drain requested by administrator");
     Ok(ports.runtime.drain().await?)
 }

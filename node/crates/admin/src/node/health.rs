@@ -1,34 +1,35 @@
-//! Is this node fit to be sent mail? The verdict that load balancers and orchestrators ask for.
+//! Readiness check: whether this node can accept mail, as load balancers and orchestrators need to
+//! know.
 
 use convoy_state::model::Pressure;
 
 use crate::ports::{Leadership, NodeFigures, RunState};
 
-/// Why no mail should be sent here now.
+/// Why the node is not ready to accept mail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unready {
-    /// What the nodes of a cluster share is not there yet: clients would be refused for good.
+    /// The shared cluster configuration has not arrived yet. Clients would be rejected permanently.
     #[error("no configuration yet: mtactl config push gives it, or this node has to join")]
     Starting,
-    /// Its work has been handed over to other nodes.
+    /// The node has transferred its work to other nodes.
     #[error("draining")]
     Draining,
-    /// On the way out.
+    /// The node is shutting down.
     #[error("stopping")]
     Stopping,
-    /// No room for messages.
+    /// This node has no disk space for messages.
     #[error("disk full")]
     DiskFull,
-    /// Too many other nodes have no room for them.
+    /// Too many other nodes have no disk space for messages.
     #[error("the disks of other nodes are full")]
     OthersFull,
-    /// The database cannot follow.
+    /// The database is stalling writes because it cannot keep up.
     #[error("the database delays writes")]
     Stalled,
-    /// `spool-max-recipients`.
+    /// The limit `spool-max-recipients` has been reached.
     #[error("too many recipients wait")]
     Crowded,
-    /// `max-memory-usage-percent`.
+    /// The limit `max-memory-usage-percent` has been reached.
     #[error("too little memory")]
     LowMemory,
     /// No partition has a leader that this node knows of, so no message could be stored.
@@ -39,11 +40,12 @@ pub enum Unready {
     CatchingUp,
 }
 
-/// Would a message be accepted? `leaving` says that the cluster was told to do without this node.
+/// Checks whether the node would accept a message. `leaving` means that the node is being drained
+/// or removed from the cluster.
 ///
 /// # Errors
 ///
-/// The reason when it would not; the one that lasts longest comes first.
+/// The reason why it would not. Of several reasons, the longest-lasting one is returned.
 pub fn ready(node: &NodeFigures, groups: &[Leadership], leaving: bool) -> Result<(), Unready> {
     match node.state {
         RunState::Running => {}
@@ -65,7 +67,7 @@ pub fn ready(node: &NodeFigures, groups: &[Leadership], leaving: bool) -> Result
     if has_leader(groups) { Ok(()) } else { Err(Unready::NoLeader) }
 }
 
-/// Has any partition a leader that could store a message?
+/// Whether any partition has a leader that could store a message.
 #[must_use]
 pub fn has_leader(groups: &[Leadership]) -> bool {
     groups.iter().any(|figures| figures.group.is_partition() && figures.leader.is_some())

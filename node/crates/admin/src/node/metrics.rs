@@ -1,7 +1,7 @@
-//! Figures of the node in the text format of Prometheus.
+//! Node metrics in the Prometheus text exposition format.
 //!
-//! A small set with bounded labels: no queue, no address and no job is named, so that the number
-//! of series does not grow with the mail.
+//! The set is small and its labels are bounded: no queue, address or job is named, so the number of
+//! series does not grow with the mail.
 
 use std::fmt::{Display, Write as _};
 
@@ -15,51 +15,52 @@ use super::health::Unready;
 use super::window::Tally;
 use crate::ports::{CertificateFigures, Leadership, NodeFigures};
 
-/// What the format is called in HTTP.
+/// The HTTP content type of the exposition format.
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// All that is shown.
+/// A snapshot of all values that are exported.
 pub(crate) struct Figures {
     pub(crate) now: Timestamp,
     pub(crate) version: &'static str,
     pub(crate) node: NodeFigures,
     pub(crate) readiness: Result<(), Unready>,
     pub(crate) groups: Vec<Leadership>,
-    /// Whether the log of a group is stalled, for the groups that this node can speak for.
+    /// Whether each group's log is stalled, for the groups where this node can tell.
     pub(crate) stalls: Vec<(GroupId, bool)>,
     pub(crate) certificates: Vec<CertificateFigures>,
-    /// Recipients marked since the start, as nobody knows what came of their last attempt.
+    /// Recipients marked since startup because the result of their last attempt is unknown.
     pub(crate) unknown: u64,
-    /// Queues with recipients in partitions that this node leads, their recipients and bytes.
+    /// Non-empty queues in the partitions that this node leads. The next two fields are their
+    /// totals.
     pub(crate) queues: u64,
     pub(crate) recipients: u64,
     pub(crate) bytes: u64,
     /// When the oldest message in these queues was received.
     pub(crate) oldest: Option<Timestamp>,
-    /// Of the recipients those whose queue is held, by what.
+    /// Recipients in held queues, by cause: `pause` or `backoff`.
     pub(crate) held: [(&'static str, u64); 2],
     pub(crate) inbound: u64,
     pub(crate) outbound: u64,
     pub(crate) accepted: Tally,
     pub(crate) delivered: Tally,
     pub(crate) attempts: Attempts,
-    /// Accounting rows that the collector does not have yet.
+    /// Accounting rows that the collector has not received yet.
     pub(crate) waiting_rows: u64,
-    /// They do not reach it, or files cannot be written.
+    /// Whether rows cannot reach the collector, or accounting files cannot be written.
     pub(crate) accounting_fails: bool,
-    /// Accounting files that this node posts to web servers.
+    /// The webhooks that this node posts to, by accounting file.
     pub(crate) webhooks: Vec<(String, proto::AcctWebhook)>,
-    /// Sessions with other servers since the start.
+    /// TLS counters of outbound sessions since startup.
     pub(crate) tls: TlsTally,
-    /// Handshakes with clients since the start.
+    /// TLS counters of inbound handshakes since startup.
     pub(crate) client_tls: TlsTally,
-    /// DKIM signatures made since the start, and those that were asked for and not made.
+    /// DKIM signatures since startup: those made, and those requested but not made.
     pub(crate) signatures: (u64, u64),
 }
 
 const SECONDS_A_DAY: f64 = 86_400.0;
 
-/// The whole text.
+/// Renders all metrics.
 pub(crate) fn text(figures: &Figures) -> String {
     let mut page = Page::default();
     node(&mut page, figures);
@@ -80,7 +81,7 @@ pub(crate) fn text(figures: &Figures) -> String {
     page.family(
         "convoy_certificate_days_left",
         "gauge",
-        "Days until a certificate expires; negative when it has.",
+        "Days until the certificate expires; negative once it has expired.",
         certificates.map(|known| (label("certificate", &known.name), days(known.expires_at))),
     );
     page.text
@@ -94,59 +95,65 @@ fn node(page: &mut Page, figures: &Figures) {
         label("node", &node.node.to_string()),
         label("host", &node.host_name)
     );
-    page.family("convoy_info", "gauge", "Which node and program this is.", [(labels, 1)]);
+    page.family("convoy_info", "gauge", "Always 1; the labels give the node's version, id and host name.", [(labels, 1)]);
     let ready = u8::from(figures.readiness.is_ok());
-    page.one("convoy_ready", "gauge", "1 while the node accepts mail.", ready);
+    page.one("convoy_ready", "gauge", "1 while the node accepts mail, otherwise 0.", ready);
     let why = figures.readiness.err().map(|why| (label("reason", &why.to_string()), 1));
-    page.family("convoy_unready", "gauge", "1 while it does not, with the reason.", why);
+    page.family("convoy_unready", "gauge", "1 while the node is not accepting mail; the label reason says why.", why);
     let started = node.started.as_secs();
-    page.one("convoy_start_time_seconds", "gauge", "When the node started, Unix time.", started);
+    page.one("convoy_start_time_seconds", "gauge", "Start time of the node, as Unix time.", started);
     let free = node.free_bytes;
-    page.one("convoy_store_free_bytes", "gauge", "Free on the file system of the spool.", free);
-    page.one("convoy_store_size_bytes", "gauge", "Size of that file system.", node.size_bytes);
-    page.one("convoy_memory_bytes", "gauge", "Memory that the node has.", node.memory_bytes);
-    let about = "Memory of the machine, or what the node may have of it.";
+    page.one("convoy_store_free_bytes", "gauge", "Free space on the spool's file system.", free);
+    page.one("convoy_store_size_bytes", "gauge", "Size of the spool's file system.", node.size_bytes);
+    page.one("convoy_memory_bytes", "gauge", "Memory in use by the node.", node.memory_bytes);
+    let about = "Memory available to the node: the machine's memory, or the node's limit if it has one.";
     page.one("convoy_memory_limit_bytes", "gauge", about, node.most_memory_bytes);
 }
 
-/// The number of series is bounded by the number of records that a node keeps.
+/// Exports damaged files. The number of series is bounded because a node keeps a limited number of
+/// damage records.
 fn damage(page: &mut Page, node: &NodeFigures) {
     let series = node.damage.iter().map(|damage| {
         let file = label("file", &damage.path.to_string_lossy());
         let (kind, state) = (damage.kind.name(), damage.repair.name());
         (format!("{},{file},{}", label("kind", kind), label("state", state)), 1)
     });
-    let about = "1 for each damaged file; its state is repairing, repaired (for a day) or lost.";
+    let about = "1 for each damaged file; the label state is repairing, repaired (shown for a day) or \
+         lost.";
     page.family("convoy_damaged_files", "gauge", about, series);
 }
 
 fn mail(page: &mut Page, figures: &Figures) {
-    let about = "Recipients in queues, in the partitions that this node leads.";
+    let about = "Queued recipients in the partitions that this node leads.";
     page.one("convoy_queue_recipients", "gauge", about, figures.recipients);
-    let about = "Bytes of their messages, counted once per recipient.";
+    let about = "Size of the queued messages in the partitions that this node leads, counted once per \
+         recipient.";
     page.one("convoy_queue_bytes", "gauge", about, figures.bytes);
-    page.one("convoy_queues", "gauge", "Queues with recipients, as above.", figures.queues);
+    page.one("convoy_queues", "gauge", "Non-empty queues in the partitions that this node leads.", figures.queues);
     let age_s = figures.oldest.map(|oldest| figures.now.since(oldest).as_secs());
     page.family(
         "convoy_queue_oldest_seconds",
         "gauge",
-        "How long the oldest message in these queues has waited; nothing when they are empty.",
+        "Age of the oldest queued message in the partitions that this node leads; absent if \
+         there is none.",
         age_s.map(|age_s| (String::new(), age_s)),
     );
     page.family(
         "convoy_queue_held_recipients",
         "gauge",
-        "Recipients, as above, in queues that are paused or in back-off mode.",
+        "Recipients in queues that are paused or in back-off mode, in the partitions that this \
+         node leads.",
         figures.held.map(|(by, n)| (label("by", by), n)),
     );
     let about =
-        "Recipients marked since the start, as nobody knows whether they got their message.";
+        "Recipients marked since startup because it is unknown whether their message was \
+         delivered.";
     page.one("convoy_unknown_recipients_total", "counter", about, figures.unknown);
     let directions = [("in", figures.inbound), ("out", figures.outbound)];
     page.family(
         "convoy_connections",
         "gauge",
-        "Open SMTP connections.",
+        "Open SMTP connections, by direction.",
         directions.map(|(direction, n)| (label("direction", direction), n)),
     );
     let both = [("accepted", figures.accepted), ("delivered", figures.delivered)];
@@ -155,31 +162,32 @@ fn mail(page: &mut Page, figures: &Figures) {
             [("messages", tally.messages), ("recipients", tally.recipients), ("bytes", tally.bytes)]
         {
             let name = format!("convoy_{what}_{unit}_total");
-            page.one(&name, "counter", &format!("{unit} {what} since the start."), n);
+            page.one(&name, "counter", &format!("Total {unit} {what} since startup."), n);
         }
     }
     let (made, missing) = figures.signatures;
     page.family(
         "convoy_dkim_signatures_total",
         "counter",
-        "DKIM signatures that were asked for since the start: made, or missing for want of a key.",
+        "DKIM signatures requested since startup, by result: made, or missing because there was \
+         no key.",
         [("made", made), ("missing", missing)].map(|(name, n)| (label("result", name), n)),
     );
 }
 
 fn attempts(page: &mut Page, attempts: &Attempts) {
-    let about = "Times that a recipient was refused for now, since the start.";
+    let about = "Deferrals (temporary failures) of recipients since startup; each attempt counts.";
     page.one("convoy_deferred_recipients_total", "counter", about, attempts.deferred);
-    let about = "Recipients held since the start because their result could not be recorded.";
+    let about = "Recipients held since startup because their delivery result could not be recorded.";
     page.one("convoy_unrecorded_recipients_total", "counter", about, attempts.unrecorded);
     page.family(
         "convoy_bounced_recipients_total",
         "counter",
-        "Recipients that bounced since the start, by what their status code is about.",
+        "Recipients bounced since startup, by the subject of their enhanced status code.",
         SUBJECTS.into_iter().zip(attempts.bounced).map(|(what, n)| (label("about", what), n)),
     );
     let name = "convoy_delivery_seconds";
-    page.head(name, "histogram", "From reception to delivery, for each recipient.");
+    page.head(name, "histogram", "Time from receipt to delivery, for each recipient.");
     let bounds = BOUNDS_S.into_iter().map(|bound| bound.to_string()).chain(["+Inf".to_owned()]);
     let mut count = 0;
     for (bound, more) in bounds.zip(attempts.delivered) {
@@ -190,32 +198,35 @@ fn attempts(page: &mut Page, attempts: &Attempts) {
     page.line(&format!("{name}_count"), "", count);
 }
 
-/// Of webhooks there are as many as the configuration has, and only where records are collected.
+/// Exports accounting metrics. There is one webhook series per configured webhook, and only on the
+/// collector.
 fn accounting(page: &mut Page, figures: &Figures) {
-    let about = "Accounting rows on their way to the collector.";
+    let about = "Accounting rows that the collector has not received yet.";
     page.one("convoy_accounting_rows_waiting", "gauge", about, figures.waiting_rows);
-    let about = "1 while they do not reach it, or accounting files cannot be written.";
+    let about = "1 while accounting rows cannot reach the collector, or accounting files cannot be \
+         written.";
     let failing = u8::from(figures.accounting_fails);
     page.one("convoy_accounting_failing", "gauge", about, failing);
     let all = |value: fn(&proto::AcctWebhook) -> u64| {
         figures.webhooks.iter().map(move |(file, known)| (label("file", file), value(known)))
     };
-    let about = "Finished batches of accounting records that their web server does not have.";
+    let about = "Completed batches of accounting records that the webhook has not accepted yet.";
     page.family("convoy_webhook_batches_waiting", "gauge", about, all(|known| known.waiting));
-    let about = "Batches that it took since this node began to post.";
+    let about = "Batches of accounting records that the webhook has accepted since this node began \
+         posting.";
     page.family("convoy_webhook_batches_posted_total", "counter", about, all(|known| known.posted));
-    let about = "1 while the web server does not take all.";
+    let about = "1 while posts of accounting records to the webhook are failing.";
     let failing = all(|known| u64::from(known.failing_ms > 0));
     page.family("convoy_webhook_failing", "gauge", about, failing);
 }
 
 fn tls(page: &mut Page, tally: &TlsTally) {
-    // In this order whatever was seen first, so that a series does not move.
+    // Use a fixed order, whichever protocol was seen first, so that the output is stable.
     let protocols = ["TLSv1.2", "TLSv1.3"].map(|name| (name, tally.protocols.of(name)));
     page.family(
         "convoy_tls_sessions_total",
         "counter",
-        "Sessions with other servers since the start, by protocol.",
+        "Outbound SMTP sessions since startup, by TLS version; none means plaintext.",
         protocols
             .into_iter()
             .chain([("none", tally.clear)])
@@ -231,35 +242,36 @@ fn tls(page: &mut Page, tally: &TlsTally) {
     page.family(
         "convoy_tls_outcomes_total",
         "counter",
-        "Attempts at hosts since the start: TLS with a full handshake or resumed, clear text, none.",
+        "Outbound connection attempts since startup, by TLS outcome: full handshake, resumed, \
+         clear (plaintext) or failed (no session).",
         outcomes.map(|(name, count)| (label("outcome", name), count)),
     );
     let verdicts = ["Verified", "Trusted", "Untrusted", "Anonymous"];
     page.family(
         "convoy_tls_verdicts_total",
         "counter",
-        "What the certificates of other servers were worth.",
+        "Outbound TLS sessions since startup, by the result of verifying the server's certificate.",
         verdicts.map(|name| (label("verdict", name), tally.verdicts.of(name))),
     );
 }
 
-/// Ciphers and kinds of failures have a series each from the first on that was seen.
+/// Exports inbound TLS metrics. A cipher or a kind of failure gets its series when it first occurs.
 fn client_tls(page: &mut Page, tally: &TlsTally) {
     let protocols = ["TLSv1.2", "TLSv1.3"].map(|name| (name, tally.protocols.of(name)));
     page.family(
         "convoy_inbound_tls_sessions_total",
         "counter",
-        "Handshakes made with clients since the start, by protocol.",
+        "Completed inbound TLS handshakes since startup, by TLS version.",
         protocols.map(|(name, count)| (label("protocol", name), count)),
     );
-    let about = "Those that resumed an earlier session.";
+    let about = "Inbound TLS handshakes since startup that resumed an earlier session.";
     page.one("convoy_inbound_tls_resumed_total", "counter", about, tally.resumed);
     let mut ciphers: Vec<(&str, u64)> = tally.ciphers.iter().collect();
     ciphers.sort_unstable();
     page.family(
         "convoy_inbound_tls_ciphers_total",
         "counter",
-        "Handshakes made with clients since the start, by cipher.",
+        "Completed inbound TLS handshakes since startup, by cipher.",
         ciphers.into_iter().map(|(name, count)| (label("cipher", name), count)),
     );
     let mut failures: Vec<(&str, u64)> =
@@ -268,28 +280,32 @@ fn client_tls(page: &mut Page, tally: &TlsTally) {
     page.family(
         "convoy_inbound_tls_failures_total",
         "counter",
-        "Handshakes with clients that failed since the start, by kind.",
+        "Failed inbound TLS handshakes since startup, by kind of failure.",
         failures.into_iter().map(|(kind, count)| (label("kind", kind), count)),
     );
 }
 
-/// `for` other nodes, which this one has the source address for, and `through` other nodes.
+/// Exports tunnel metrics. The side `for` counts connections that this node makes for other nodes
+/// because it owns the source address; `through` counts its connections via other nodes.
 fn tunnels(page: &mut Page, t: proto::Tunnels) {
     let sides = |here: u64, through: u64| {
         [("for", here), ("through", through)].map(|(side, n)| (label("side", side), n))
     };
-    let about = "Open connections by way of the node that has their source address.";
+    let about = "Open connections tunnelled via the node that owns their source address; side is for \
+         (made for other nodes) or through (made via other nodes).";
     page.family("convoy_tunnels", "gauge", about, sides(t.open, t.through_open));
-    let about = "Those connections since the start.";
+    let about = "Connections tunnelled via the node that owns their source address since startup; side \
+         is for (made for other nodes) or through (made via other nodes).";
     page.family("convoy_tunnels_opened_total", "counter", about, sides(t.opened, t.through_opened));
-    let about = "Connections of that kind that were refused or could not be made.";
+    let about = "Tunnelled connections that were refused or could not be made; side is for (requested by \
+         other nodes) or through (requested of other nodes).";
     page.family(
         "convoy_tunnels_failed_total",
         "counter",
         about,
         sides(t.refused, t.through_failed),
     );
-    let about = "Bytes passed on for other nodes.";
+    let about = "Bytes relayed in tunnels for other nodes, by direction.";
     let ways = [("to_server", t.bytes_to_servers), ("from_server", t.bytes_from_servers)];
     let ways = ways.map(|(way, n)| (label("direction", way), n));
     page.family("convoy_tunnel_bytes_total", "counter", about, ways);
@@ -302,13 +318,14 @@ fn groups(page: &mut Page, groups: &[Leadership]) {
     page.family(
         "convoy_group_has_leader",
         "gauge",
-        "1 when this node knows a leader of the group.",
+        "1 if this node knows a leader of the Raft group, otherwise 0.",
         groups.iter().map(|figures| (named(figures), u8::from(figures.leader.is_some()))),
     );
     page.family(
         "convoy_group_spare_nodes",
         "gauge",
-        "In-sync nodes that a group can lose and go on, from its leader; nothing for a node alone.",
+        "In-sync nodes that the Raft group can lose and still keep its quorum; reported by its \
+         leader, and absent for a group on a single node.",
         groups.iter().filter_map(|figures| Some((named(figures), figures.spare?))),
     );
 }
@@ -317,12 +334,13 @@ fn stalls(page: &mut Page, stalls: &[(GroupId, bool)]) {
     page.family(
         "convoy_group_stalled",
         "gauge",
-        "1 while a group's log does not commit; from its leader, or from voters that have none.",
+        "1 while the Raft group's log does not commit; reported by its leader, or by voters that \
+         have no leader.",
         stalls.iter().map(|(group, is)| (label("group", &group.to_string()), u8::from(*is))),
     );
 }
 
-/// `name="value"`.
+/// Formats a label as `name="value"`, escaping the value.
 fn label(name: &str, value: &str) -> String {
     let escaped = value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
     format!("{name}=\"{escaped}\"")
@@ -334,12 +352,12 @@ struct Page {
 }
 
 impl Page {
-    /// A metric without labels.
+    /// Writes a metric without labels.
     fn one(&mut self, name: &str, kind: &str, about: &str, value: impl Display) {
         self.family(name, kind, about, [(String::new(), value)]);
     }
 
-    /// A metric with a value per set of labels.
+    /// Writes a metric with one value per set of labels.
     fn family<V: Display>(
         &mut self,
         name: &str,
@@ -353,7 +371,7 @@ impl Page {
         }
     }
 
-    /// What follows. Writing into a string does not fail.
+    /// Writes the `HELP` and `TYPE` lines of a metric. Writing to a `String` cannot fail.
     fn head(&mut self, name: &str, kind: &str, about: &str) {
         let _ = writeln!(self.text, "# HELP {name} {about}\n# TYPE {name} {kind}");
     }
@@ -392,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn every_figure_has_its_line() {
+    fn every_value_is_exported() {
         let figures = Figures {
             now: Timestamp(86_400_000),
             version: "1.2.3",

@@ -1,7 +1,7 @@
-//! `health-listener`: health and figures over HTTP, for load balancers and monitoring.
+//! Health checks and metrics over HTTP (`health-listener`), for load balancers and monitoring.
 //!
-//! Answers three paths and changes nothing; whoever can connect may read, so it says nothing about
-//! mail but sums.
+//! It serves three read-only paths. There is no authentication, so it reveals only totals about
+//! mail.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,11 +22,11 @@ use crate::ports::HealthPort;
 use crate::queues::backoff::Modes;
 use crate::service::Ports;
 
-/// The listener at work; it ends when this is dropped.
+/// The running health listener. It stops when dropped.
 pub struct Probes(Listener);
 
 impl Probes {
-    /// Listens on `address`. To be called within the multi-thread runtime.
+    /// Listens on `address`. Must be called within the multi-thread runtime.
     ///
     /// # Errors
     ///
@@ -40,7 +40,7 @@ impl Probes {
         Ok(Self(Listener::start(socket, Arc::new(Node { ports, health }))?))
     }
 
-    /// Where it listens.
+    /// The local address of the listener.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.0.address()
@@ -58,7 +58,7 @@ impl Site for Node {
 
     async fn answer(&self, asked: Asked) -> Answer {
         if asked.method != Method::GET && asked.method != Method::HEAD {
-            return reply(StatusCode::METHOD_NOT_ALLOWED, PLAIN, "only GET is answered\n".into());
+            return reply(StatusCode::METHOD_NOT_ALLOWED, PLAIN, "only GET and HEAD are allowed\n".into());
         }
         match asked.uri.path() {
             "/health/live" => reply(StatusCode::OK, PLAIN, "live\n".into()),
@@ -76,7 +76,7 @@ impl Site for Node {
                 reply(StatusCode::OK, metrics::CONTENT_TYPE, text)
             }
             _ => {
-                let known = "there are /health/live, /health/ready and /metrics\n";
+                let known = "not found; the paths are /health/live, /health/ready and /metrics\n";
                 reply(StatusCode::NOT_FOUND, PLAIN, known.into())
             }
         }
@@ -131,7 +131,8 @@ impl Node {
     }
 }
 
-/// A follower that hears its leader cannot tell whether the log commits, and reports nothing.
+/// Whether each group's log is stalled. A follower in contact with its leader cannot tell, so it
+/// omits the group.
 fn stalls(ports: &Ports) -> Vec<(GroupId, bool)> {
     let (me, groups) = (ports.cluster.me(), ports.cluster.groups().into_iter());
     let known =
@@ -139,7 +140,7 @@ fn stalls(ports: &Ports) -> Vec<(GroupId, bool)> {
     known.map(|one| (one.group, one.stalled)).collect()
 }
 
-/// Recipients in queues that are paused, and in those that are in back-off mode.
+/// Counts the recipients in paused queues and in queues in back-off mode.
 fn held(ports: &Ports, queues: &[(QueueName, QueueFigures)]) -> [(&'static str, u64); 2] {
     let (paused, modes) = (Held::new(&ports.queue.switches()), Modes::new(ports));
     let sum = |is_held: &dyn Fn(&QueueName) -> bool| {

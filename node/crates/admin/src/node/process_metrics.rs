@@ -1,5 +1,5 @@
-//! The standard Prometheus metrics of a process, read from `/proc`, and the metrics of the budget of
-//! file descriptors.
+//! The standard Prometheus process metrics, read from `/proc`, and the metrics of the file
+//! descriptor budget.
 
 use std::fmt::Display;
 use std::fs;
@@ -33,8 +33,8 @@ pub(crate) fn metrics() -> String {
         metric("process_resident_memory_bytes", "Resident memory size.", bytes("VmRSS:")),
         metric("process_virtual_memory_bytes", "Virtual memory size.", bytes("VmSize:")),
         metric("process_open_fds", "Open file descriptors.", open_descriptors()),
-        metric("process_max_fds", "The limit on open file descriptors.", limit),
-        metric("process_start_time_seconds", "Start of the process, Unix time.", rounded(started)),
+        metric("process_max_fds", "Maximum number of open file descriptors.", limit),
+        metric("process_start_time_seconds", "Start time of the process, as Unix time.", rounded(started)),
         metric("process_threads", "Operating system threads.", keyed(&status, "Threads:")),
         shortages(),
     ]
@@ -46,7 +46,7 @@ fn shortages() -> String {
     let line = |consumer: Consumer| {
         format!("{name}{{consumer=\"{}\"}} {}\n", consumer.name(), descriptors::shortages(consumer))
     };
-    let help = "Times that something was refused or had to wait for lack of file descriptors.";
+    let help = "Operations that were refused or delayed for lack of file descriptors, by consumer.";
     head(name, help) + &Consumer::ALL.map(line).concat()
 }
 
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_counted_behind_the_name_of_the_program() {
+    fn stat_fields_are_counted_after_the_process_name() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194304 90 0 0 0 250 31 0 0 20 0 9 0 12345 1000 5";
         assert_eq!([14, 15, 22].map(|n| seconds(stat, n)), [Some(2.5), Some(0.31), Some(123.45)]);
         assert_eq!(seconds("", 14), None);

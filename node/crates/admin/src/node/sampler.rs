@@ -1,5 +1,5 @@
-//! The monitor: samples the counters of ingress and delivery each second and keeps the windows
-//! that `show status` prints. It never asks for more than two values and never blocks.
+//! Traffic sampler: reads the ingress and delivery counters every second and maintains the sliding
+//! windows that `show status` prints. It reads only these two values and never blocks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::window::{Meter, Tally, Windows};
 use crate::ports::{DeliveryPort, IngressPort};
 
-/// Traffic of both directions.
+/// Sliding windows of inbound and outbound traffic.
 #[derive(Debug, Default)]
 pub struct Monitor {
     meters: Mutex<Meters>,
@@ -20,19 +20,20 @@ pub struct Monitor {
 struct Meters {
     inbound: Meter,
     outbound: Meter,
-    /// Whole seconds up to here have been put into the windows.
+    /// The instant up to which whole seconds have been added to the windows.
     sampled_to: Option<Instant>,
 }
 
 impl Monitor {
-    /// Takes the counters as they stand at `now`.
+    /// Records the values of the counters at `now`.
     pub fn sample(&self, now: Instant, inbound: Tally, outbound: Tally) {
         let mut meters = self.meters.lock();
         let seconds = match meters.sampled_to {
             Some(before) => now.saturating_duration_since(before).as_secs(),
             None => 1,
         };
-        // The rest of a second stays for the next sample, so that late ticks do not add up.
+        // Carry the fraction of a second over to the next sample, so that late ticks cause no
+        // drift.
         meters.sampled_to = Some(match meters.sampled_to {
             Some(before) => before + Duration::from_secs(seconds),
             None => now,
@@ -41,14 +42,14 @@ impl Monitor {
         meters.outbound.sample(seconds, outbound);
     }
 
-    /// Starts counting from zero.
+    /// Resets the windows, taking the given counter values as zero.
     pub fn reset(&self, inbound: Tally, outbound: Tally) {
         let mut meters = self.meters.lock();
         meters.inbound.reset(inbound);
         meters.outbound.reset(outbound);
     }
 
-    /// Inbound and outbound figures of the last sample.
+    /// The inbound and outbound windows as of the last sample.
     #[must_use]
     pub fn windows(&self) -> (Windows, Windows) {
         let meters = self.meters.lock();
@@ -56,7 +57,7 @@ impl Monitor {
     }
 }
 
-/// Samples each second until the task is dropped or aborted.
+/// Samples every second until the task is dropped or aborted.
 pub async fn run(
     monitor: Arc<Monitor>,
     ingress: Arc<dyn IngressPort>,
@@ -82,7 +83,8 @@ mod tests {
     fn late_samples_do_not_stretch_the_minute() {
         let monitor = Monitor::default();
         let start = clock::monotonic();
-        // Fifty ticks of 1.2 s are 60 s: the tally of the first second has left the minute.
+        // Fifty ticks of 1.2 s are 60 s, so the first second's traffic has left the one-minute
+        // window.
         for n in 0..=50u32 {
             let now = start + Duration::from_millis(1200) * n;
             monitor.sample(now, tally(100), tally(u64::from(n)));
@@ -95,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn reset_begins_at_the_present_counters() {
+    fn reset_takes_the_current_counters_as_zero() {
         let monitor = Monitor::default();
         let start = clock::monotonic();
         monitor.sample(start, tally(5), tally(6));

@@ -1,4 +1,4 @@
-//! `show status`, `show version` and `reset counters`.
+//! The `show status`, `show version` and `reset counters` calls.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::ports::{ConnectionFigures, NodeFigures, RunState};
 use crate::rpc::fan_out::{self, Scope};
 use crate::service::Ports;
 
-/// Program and protocol.
+/// The versions of `mtad` and of the admin protocol.
 pub(crate) fn version() -> proto::VersionReply {
     proto::VersionReply {
         api: proto::Api::Current as u32,
@@ -20,10 +20,11 @@ pub(crate) fn version() -> proto::VersionReply {
     }
 }
 
-/// Domains of one node that are told to the node that adds up; beyond, some may be counted twice.
+/// Maximum number of domain hashes that a node sends for the cluster-wide count. Beyond it, that
+/// count is approximate.
 const DOMAINS_MAX: usize = 1 << 18;
 
-/// All figures of the nodes that are meant.
+/// The status, summed over the nodes in `scope`.
 pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::StatusReply {
     let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
         Ok(peer.status(proto::StatusRequest {}).await?.into_inner())
@@ -42,7 +43,7 @@ pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::StatusReply {
     total(nodes, missing)
 }
 
-/// Figures of this node.
+/// The status of this node.
 fn here(ports: &Ports) -> proto::StatusReply {
     let node = ports.runtime.figures();
     let (inbound, outbound) = ports.monitor.windows();
@@ -86,7 +87,7 @@ fn damaged_files(node: &NodeFigures) -> Vec<proto::DamagedFile> {
     files.collect()
 }
 
-/// Adds up what the nodes said. The first one is the asked node: its name and times are shown.
+/// Sums the nodes' status replies. The first is this node's, and supplies the name and the times.
 fn total(mut nodes: Vec<proto::StatusReply>, missing: Vec<proto::Missing>) -> proto::StatusReply {
     let mut sum = nodes.first().cloned().unwrap_or_default();
     let (mut smtp, mut other) = (BTreeSet::new(), BTreeSet::new());
@@ -135,8 +136,7 @@ fn both(a: Option<proto::TrafficBoth>, b: Option<proto::TrafficBoth>) -> proto::
     }
 }
 
-/// The tops of nodes need not have come at the same time: their sum is the most that it can have
-/// been.
+/// Sums traffic windows. The nodes' peaks need not coincide, so their sum is an upper bound.
 fn windows_sum(
     a: Option<proto::TrafficWindows>,
     b: Option<proto::TrafficWindows>,
@@ -194,7 +194,7 @@ fn tunnels_sum(a: Option<proto::Tunnels>, b: Option<proto::Tunnels>) -> proto::T
     }
 }
 
-/// Lets traffic and the tops of connections begin again, on all nodes that are meant.
+/// Resets the traffic counters and the connection peaks on all nodes in `scope`.
 pub(crate) async fn reset(ports: &Ports, scope: Scope) -> proto::ResetCountersReply {
     let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
         peer.reset_counters(proto::ResetCountersRequest {}).await
@@ -211,7 +211,7 @@ fn reset_here(ports: &Ports) {
     tracing::info!("traffic counters reset by administrator");
 }
 
-/// Totals of the queues that are sent by SMTP, and of those that are filed or discarded.
+/// Totals of the SMTP queues, and of the queues with other delivery types.
 fn queue_totals(ports: &Ports) -> QueueSums {
     let config = ports.runtime.config();
     let (mut smtp, mut other) = (proto::QueueTotals::default(), proto::QueueTotals::default());
@@ -244,7 +244,7 @@ fn queue_totals(ports: &Ports) -> QueueSums {
     }
 }
 
-/// Totals, and hashes of the domains in them: the same domain may be on several nodes.
+/// Queue totals with hashes of their domains, so that a domain on several nodes is counted once.
 struct QueueSums {
     smtp: Option<proto::QueueTotals>,
     other: Option<proto::QueueTotals>,
@@ -252,7 +252,7 @@ struct QueueSums {
     other_domains: Vec<u64>,
 }
 
-/// FNV-1a: the same on every node, whatever its version.
+/// FNV-1a, which gives the same result on every node and in every version.
 fn hash(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
@@ -268,19 +268,19 @@ const fn run_state(state: RunState) -> proto::RunState {
     }
 }
 
-/// Why no mail is taken; empty when it is.
+/// Why the node is not accepting mail. Empty if it is.
 fn refusing(node: &NodeFigures) -> String {
     match &node.pressure {
         Pressure::Normal => node.refusing.map(|why| why.to_string()).unwrap_or_default(),
         Pressure::DiskFull { free_bytes } => {
-            format!("disk full: {} MB free are too little", free_bytes / 1_000_000)
+            format!("disk full: only {} MB are free", free_bytes / 1_000_000)
         }
         Pressure::OthersFull(nodes) => nodes.to_string(),
         Pressure::Stalled => "the database delays writes".to_owned(),
         Pressure::Crowded { recipients } => {
             format!("{recipients} recipients wait, and spool-max-recipients allows no more")
         }
-        Pressure::LowMemory => "mtad has more memory than max-memory-usage-percent".to_owned(),
+        Pressure::LowMemory => "mtad uses more memory than max-memory-usage-percent allows".to_owned(),
     }
 }
 

@@ -1,14 +1,14 @@
-//! Sums over the last minute and the last hour, and the most that they ever were. Pure: the number
-//! of seconds that passed is an argument.
+//! Sliding-window counters: sums over the last minute and the last hour, and their peaks. The
+//! elapsed time is an argument, so no clock is read.
 
-/// What is counted together.
+/// Counts of recipients, messages and bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Recipients.
+    /// Number of recipients.
     pub recipients: u64,
-    /// Messages.
+    /// Number of messages.
     pub messages: u64,
-    /// Bytes of these messages.
+    /// Total size of the messages in bytes.
     pub bytes: u64,
 }
 
@@ -21,8 +21,8 @@ impl Tally {
         }
     }
 
-    /// What came since `earlier`. A counter that went back (its owner was started again) counts
-    /// from zero.
+    /// The increase since `earlier`. A counter that decreased, because its owner restarted, is
+    /// counted from zero.
     #[must_use]
     pub fn since(self, earlier: Self) -> Self {
         let went_back = self.recipients < earlier.recipients
@@ -46,7 +46,7 @@ impl Tally {
         }
     }
 
-    /// The greater of each count.
+    /// The field-wise maximum.
     fn most(self, other: Self) -> Self {
         Self {
             recipients: self.recipients.max(other.recipients),
@@ -56,10 +56,10 @@ impl Tally {
     }
 }
 
-/// A sum over the last N seconds.
+/// A sliding sum over a fixed number of seconds, and its peak.
 #[derive(Clone, Debug)]
 struct Window {
-    /// One tally per second; `next` is the oldest.
+    /// A ring buffer with one entry per second. `next` is the index of the oldest.
     seconds: Box<[Tally]>,
     next: usize,
     sum: Tally,
@@ -76,7 +76,7 @@ impl Window {
         }
     }
 
-    /// Closes one second in which `tally` came.
+    /// Advances the window by one second in which `tally` was counted.
     fn push(&mut self, tally: Tally) {
         let oldest = std::mem::replace(&mut self.seconds[self.next], tally);
         self.next = (self.next + 1) % self.seconds.len();
@@ -85,22 +85,22 @@ impl Window {
     }
 }
 
-/// One direction of traffic as `show status` prints it.
+/// The traffic of one direction, as `show status` prints it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Windows {
-    /// Since the start or the last reset.
+    /// Traffic since startup or the last reset.
     pub total: Tally,
-    /// In the last 3600 seconds.
+    /// Traffic in the last 3600 seconds.
     pub last_hour: Tally,
-    /// The most that `last_hour` ever was, count by count.
+    /// The peak of `last_hour`, for each field separately.
     pub top_hour: Tally,
-    /// In the last 60 seconds.
+    /// Traffic in the last 60 seconds.
     pub last_minute: Tally,
-    /// The most that `last_minute` ever was, count by count.
+    /// The peak of `last_minute`, for each field separately.
     pub top_minute: Tally,
 }
 
-/// Turns a counter that only grows into [`Windows`].
+/// Turns a monotonic counter into [`Windows`].
 #[derive(Clone, Debug)]
 pub struct Meter {
     minute: Window,
@@ -122,8 +122,8 @@ impl Default for Meter {
 }
 
 impl Meter {
-    /// Takes the counter's value after `seconds` have passed since the last sample. What came is
-    /// put down to the last of these seconds; with none passed, it waits for the next sample.
+    /// Records the counter's value `seconds` after the last sample. The increase is attributed to
+    /// the last of these seconds. If `seconds` is 0, it is left for the next sample.
     pub fn sample(&mut self, seconds: u64, counter: Tally) {
         if seconds == 0 {
             return;
@@ -131,7 +131,7 @@ impl Meter {
         let came = counter.since(self.seen);
         self.seen = counter;
         self.total = self.total.plus(came);
-        // After a longer pause than the windows are wide, nothing of the old is left.
+        // A gap longer than the widest window clears it completely, so the loop is capped.
         for _ in 1..seconds.min(3601) {
             self.minute.push(Tally::default());
             self.hour.push(Tally::default());
@@ -140,12 +140,12 @@ impl Meter {
         self.hour.push(came);
     }
 
-    /// Forgets everything but where the counter stands.
+    /// Resets all sums and peaks, taking `counter` as the new baseline.
     pub fn reset(&mut self, counter: Tally) {
         *self = Self { seen: counter, ..Self::default() };
     }
 
-    /// The figures.
+    /// The current sums and peaks.
     #[must_use]
     pub const fn windows(&self) -> Windows {
         Windows {
@@ -166,8 +166,8 @@ mod tests {
         Tally { recipients, messages: recipients / 2, bytes: recipients * 1000 }
     }
 
-    /// Samples in order: seconds passed, counter; then recipients as total, hour, top hour,
-    /// minute, top minute.
+    /// Feeds samples of (seconds elapsed, counter value), then compares the recipients in: total,
+    /// last hour, peak hour, last minute, peak minute.
     fn check(samples: &[(u64, u64)], expected: [u64; 5]) {
         let mut meter = Meter::default();
         for (seconds, counter) in samples {
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn sums_follow_the_clock() {
+    fn sums_slide_with_elapsed_time() {
         check(&[], [0; 5]);
         check(&[(1, 10)], [10, 10, 10, 10, 10]);
         check(&[(1, 10), (59, 10)], [10, 10, 10, 10, 10]);
@@ -191,12 +191,12 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_without_time_is_not_lost() {
+    fn a_sample_after_zero_seconds_is_not_lost() {
         check(&[(1, 10), (0, 12), (1, 15)], [15, 15, 15, 15, 15]);
     }
 
     #[test]
-    fn a_counter_that_starts_again_counts_from_zero() {
+    fn a_restarted_counter_is_counted_from_zero() {
         check(&[(1, 10), (1, 4)], [14, 14, 14, 14, 14]);
     }
 
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn reset_forgets_the_past_and_counts_on() {
+    fn reset_clears_the_windows_and_counting_continues() {
         let mut meter = Meter::default();
         meter.sample(1, tally(8));
         meter.reset(tally(9));

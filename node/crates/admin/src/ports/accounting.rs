@@ -1,4 +1,4 @@
-//! How accounting stands.
+//! The admin service's interface to accounting.
 
 use std::collections::BTreeMap;
 
@@ -9,26 +9,27 @@ use futures_util::future::BoxFuture;
 
 use super::{AcctRows, Refusal};
 
-/// How accounting stands.
+/// The accounting status of this node.
 #[derive(Clone, Debug, Default)]
 pub struct AcctFigures {
-    /// The node that collects rows, when one is known.
+    /// The node that collects rows, if one is known.
     pub collector: Option<NodeId>,
-    /// This node. It knows of no lag: that is seen beside others.
+    /// This node's replica. Its lag is not set, because that needs the other nodes' status.
     pub here: proto::AcctReplica,
 }
 
-/// Accounting.
+/// Accounting status and files.
 pub trait AccountingPort: Send + Sync + 'static {
-    /// Begins new files: that of `file` as configured, or all. Gives their number.
+    /// Rotates the configured accounting file `file`, or all files. Returns how many were rotated.
     fn rotate(&self, file: Option<String>) -> BoxFuture<'_, Result<u64, Refusal>>;
 
-    /// How it stands.
+    /// Returns the accounting status of this node.
     fn figures(&self) -> BoxFuture<'_, AcctFigures>;
 
-    /// Rows about a message in the files of this node, within bounds.
+    /// Searches this node's files for a message's rows. The search is bounded.
     fn find(&self, id: MessageId) -> BoxFuture<'_, AcctRows>;
 
-    /// How far the accounting group has the rows of each partition, as it is applied here.
+    /// Each partition's high-water mark: the position up to which the accounting group has its
+    /// rows, as applied on this node.
     fn marks(&self) -> BTreeMap<GroupId, OutboxPosition>;
 }

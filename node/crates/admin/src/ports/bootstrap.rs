@@ -1,4 +1,5 @@
-//! What makes a cluster of a node, and lets others in.
+//! The admin service's interface for cluster bootstrap, join tokens, operator credentials and CA
+//! rotation.
 
 use std::time::Duration;
 
@@ -9,56 +10,56 @@ use futures_util::future::BoxFuture;
 
 use super::Refusal;
 
-/// A cluster that was made.
+/// The result of bootstrapping a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Founded {
-    /// Its name.
+    /// The cluster's name.
     pub cluster: String,
-    /// `HOST:PORT` of this node, as the others are told.
+    /// The `HOST:PORT` that this node advertises to other nodes.
     pub address: String,
 }
 
-/// A way in: for one node, or for an operator.
+/// A join token for one node, or an operator's credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pass {
     /// The token, or the credentials as PEM.
     pub text: String,
-    /// Not good any more from then on.
+    /// When the token or the credentials expire.
     pub expires_at: Timestamp,
 }
 
-/// Which credentials.
+/// Selects the credentials to revoke.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Revoke {
-    /// All of this operator.
+    /// All credentials of this operator.
     Operator(String),
-    /// One.
+    /// The credentials with this serial number.
     Serial(Serial),
 }
 
-/// A step in replacing the cluster's authority.
+/// A step in the rotation of the cluster's CA.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Succession {
-    /// Makes the next one, which is used when all nodes trust it.
+    /// Creates the next CA, which takes effect when all nodes trust it.
     Begin,
-    /// Forgets the one before.
+    /// Stops trusting the previous CA.
     End,
 }
 
-/// Making a cluster, and letting others in.
+/// Bootstraps a cluster, and admits nodes and operators to it.
 pub trait FoundingPort: Send + Sync + 'static {
-    /// Makes a cluster of this node, reached by the others at `address` or at what the
-    /// configuration says.
+    /// Bootstraps a cluster from this node. Other nodes reach it at `address`, or else at the
+    /// configured address.
     fn init(&self, address: Option<String>) -> BoxFuture<'_, Result<Founded, Refusal>>;
 
-    /// A token with which one node joins, in place of another if wanted.
+    /// Issues a join token for one node, which optionally replaces another.
     fn token(
         &self,
         ttl: Duration,
         replaces: Option<NodeId>,
     ) -> BoxFuture<'_, Result<Pass, Refusal>>;
 
-    /// Credentials for an operator elsewhere.
+    /// Issues credentials for a remote operator.
     fn operator(
         &self,
         name: &str,
@@ -66,12 +67,13 @@ pub trait FoundingPort: Send + Sync + 'static {
         ttl: Duration,
     ) -> BoxFuture<'_, Result<Pass, Refusal>>;
 
-    /// Takes back all credentials of an operator, or one by its number; gives how many that were.
+    /// Revokes all credentials of an operator, or one by its serial number. Returns how many were
+    /// revoked.
     fn revoke(&self, what: Revoke) -> BoxFuture<'_, Result<u64, Refusal>>;
 
-    /// Replaces the authority.
+    /// Performs a step of the CA rotation.
     fn succession(&self, step: Succession) -> BoxFuture<'_, Result<(), Refusal>>;
 
-    /// `HOST:PORT` of this node, as the others are told.
+    /// The `HOST:PORT` that this node advertises to other nodes.
     fn address(&self) -> String;
 }

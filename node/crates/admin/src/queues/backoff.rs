@@ -1,5 +1,5 @@
-//! `set queue --mode`, `disable source`, `enable source`, `show disabled sources`, and why a queue
-//! is in back-off mode.
+//! Back-off mode and disabled source addresses: the `set queue --mode`, `disable source`, `enable
+//! source` and `show disabled sources` calls, and the lookup of a queue's mode.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,17 +17,18 @@ use tonic::Status;
 use crate::rpc::reply::{not_recorded, refused};
 use crate::service::Ports;
 
-/// Who changed it, where no reply did.
+/// The reason recorded for a change made by an operator, as opposed to one triggered by an SMTP
+/// reply.
 const BY_OPERATOR: &str = "by administrator";
 
-/// What is known of modes, for looking many queues up.
+/// A snapshot of the back-off state, for looking up the mode of many queues.
 pub(crate) struct Modes {
     restraints: Arc<Restraints>,
     config: Arc<Config>,
     now: Timestamp,
 }
 
-/// A queue is in back-off mode.
+/// The details of a queue's back-off mode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Backoff {
     pub(crate) since: Timestamp,
@@ -41,7 +42,7 @@ impl Modes {
         Self { restraints, config: ports.runtime.config(), now: Timestamp::now() }
     }
 
-    /// None for a queue in normal mode.
+    /// The queue's back-off details, or `None` if it is in normal mode.
     pub(crate) fn backoff(&self, queue: &QueueName) -> Option<Backoff> {
         let word = self.restraints.last_word(queue, None).filter(|word| word.holds)?;
         let after = self.config.queue(&queue.domain, &queue.vmta).backoff.to_normal_after;
@@ -52,14 +53,15 @@ impl Modes {
         })
     }
 
-    /// The directive that sets a limit of a queue in the mode that it has, by that of normal mode.
+    /// Maps `usual`, the name of a limit's directive in normal mode, to the directive that applies
+    /// in the queue's current mode.
     pub(crate) fn directive<'n>(&self, queue: &QueueName, usual: &'n str) -> &'n str {
-        // All queues of a virtual MTA together have no mode.
+        // A limit on a whole virtual MTA has no mode.
         let has_mode = queue.domain != "*" && self.backoff(queue).is_some();
         if has_mode { self.config.limit_in_backoff(queue, usual) } else { usual }
     }
 
-    /// Connections that a queue may have on all nodes together, and the directive that says so.
+    /// The queue's cluster-wide connection limit, and the directive that sets it.
     pub(crate) fn most_connections(&self, queue: &QueueName) -> Option<(u32, &'static str)> {
         let settings = self.config.queue(&queue.domain, &queue.vmta);
         let most = match self.backoff(queue) {
@@ -84,7 +86,8 @@ fn known(ports: &Ports) -> Arc<Restraints> {
     Arc::clone(&ports.meta.cluster().borrow().restraints)
 }
 
-/// Says an operator's word; tells whether it changes anything that is known here.
+/// Records an operator's change of a mode or a source address. The reply says whether it changed
+/// the state known to this node.
 async fn say(
     ports: &Ports,
     subject: Subject,
@@ -97,15 +100,16 @@ async fn say(
         let same = QueuePattern::parse(&other.queues).is_ok_and(|other| other.touches(&pattern));
         other.source == subject.source && word.holds && same
     };
-    // Back-off mode begins anew, and with it the time until it ends.
+    // Setting back-off mode always counts as a change, because it restarts the timer that ends the
+    // mode.
     let changed = holds || known.all().any(held);
     let reason = BY_OPERATOR.to_owned();
     let word = Word { holds, since: now, end, reason, index: 0 };
     let said = [Said { subject, word, instead_of: None }];
     match ports.meta.change(Change::restrain(&said)).await.map_err(not_recorded)? {
         Changed::Number(0) | Changed::Refused => Err(Status::resource_exhausted(format!(
-            "{MOST_PATTERNS} patterns or {MOST_QUEUES} queues are set already: use one pattern \
-             with * instead of many"
+            "the limit of {MOST_PATTERNS} patterns or {MOST_QUEUES} queues is reached: use one \
+             pattern with * instead of many"
         ))),
         Changed::Number(_) | Changed::Done => {
             Ok(proto::SwitchReply { changed, still_held_by: Vec::new() })
@@ -113,7 +117,7 @@ async fn say(
     }
 }
 
-/// Sets the queues that match to normal or back-off mode.
+/// Sets the matching queues to normal or back-off mode.
 pub(crate) async fn set_mode(
     ports: &Ports,
     request: &proto::SetQueueModeRequest,
@@ -121,7 +125,7 @@ pub(crate) async fn set_mode(
     let queues = QueuePattern::parse(&request.pattern).map_err(refused)?.to_string();
     let (holds, name) = match request.mode() {
         proto::QueueMode::Unspecified => {
-            return Err(Status::invalid_argument("say --mode=normal or --mode=backoff"));
+            return Err(Status::invalid_argument("--mode=normal or --mode=backoff is required"));
         }
         proto::QueueMode::Backoff => (true, "backoff"),
         proto::QueueMode::Normal => (false, "normal"),
@@ -137,7 +141,7 @@ fn source(text: &str) -> Result<IpAddr, Status> {
     text.parse().map_err(|_| Status::invalid_argument(format!("`{text}` is not an IP address")))
 }
 
-/// Keeps the queues that match from using a source address.
+/// Disables a source address for the matching queues.
 pub(crate) async fn disable(
     ports: &Ports,
     request: &proto::DisableSourceRequest,
@@ -154,7 +158,7 @@ pub(crate) async fn disable(
     Ok(reply)
 }
 
-/// Lets them use it again.
+/// Re-enables a source address for the matching queues.
 pub(crate) async fn enable(
     ports: &Ports,
     request: &proto::EnableSourceRequest,
@@ -167,7 +171,7 @@ pub(crate) async fn enable(
     Ok(reply)
 }
 
-/// Source addresses that queues must not use now.
+/// Lists the source addresses that are currently disabled.
 pub(crate) fn disabled(
     ports: &Ports,
     request: &proto::DisabledSourcesRequest,

@@ -1,4 +1,4 @@
-//! Which recipients an operator means: `--queue --orig --rcpt --jobid --envid --older-than`. Pure.
+//! Recipient filter for `--queue --orig --rcpt --jobid --envid --older-than`. Performs no I/O.
 
 use std::time::Duration;
 
@@ -10,30 +10,31 @@ use convoy_smtp::command::without_brackets;
 use convoy_state::meta::queue_pattern::{InvalidPattern, QueuePattern, matches};
 use convoy_state::model::{Stored, Waiting};
 
-/// Conditions that must all hold.
+/// Conditions that a recipient must all meet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Filter {
-    /// The recipient's queue.
+    /// Pattern for the recipient's queue.
     pub queue: Option<QueuePattern>,
-    /// `MAIL FROM`, with `*`; `<>` for the null path.
+    /// Wildcard pattern for `MAIL FROM`; `<>` selects the null path.
     pub orig: Option<String>,
-    /// `RCPT TO`, with `*`.
+    /// Wildcard pattern for `RCPT TO`.
     pub rcpt: Option<String>,
-    /// Job, with `*`.
+    /// Wildcard pattern for the job id.
     pub job_id: Option<String>,
-    /// Envelope id, with `*`.
+    /// Wildcard pattern for the envelope id.
     pub env_id: Option<String>,
-    /// In the queue for at least this long.
+    /// Minimum time in the queue.
     pub older_than: Option<Duration>,
-    /// The last attempt has no known result.
+    /// Selects only recipients whose last attempt has an unknown result.
     pub unknown: bool,
 }
 
 impl Filter {
-    /// Reads a request; an empty field sets no condition.
+    /// Parses the filter of a request. An empty field sets no condition.
     ///
     /// # Errors
-    /// The queue is no pattern.
+    ///
+    /// The queue is not a valid pattern.
     pub(crate) fn read(request: Option<&proto::Filter>) -> Result<Self, InvalidPattern> {
         let Some(request) = request else { return Ok(Self::default()) };
         let given = |text: &String| (!text.is_empty()).then(|| text.clone());
@@ -49,7 +50,7 @@ impl Filter {
         })
     }
 
-    /// Open recipients of `stored` that are meant.
+    /// The unfinished recipients of `stored` that match the filter.
     pub(crate) fn select<'a>(
         &'a self,
         stored: &'a Stored,
@@ -83,7 +84,7 @@ fn holds(pattern: Option<&str>, text: &str) -> bool {
     pattern.is_none_or(|pattern| matches(pattern, text))
 }
 
-/// The address without its angle brackets, and without quotes that it does not need.
+/// Strips an address's angle brackets and any unnecessary quotes.
 fn bare(text: String) -> String {
     unquoted(without_brackets(&text)).into_owned()
 }

@@ -1,4 +1,4 @@
-//! `show limits`: how nodes stand to the limits of the cluster.
+//! The `show limits` call: each node's share and use of the cluster-wide limits.
 
 use convoy_base::id::NodeId;
 use convoy_proto::admin as proto;
@@ -11,7 +11,7 @@ use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::refused;
 use crate::service::Ports;
 
-/// Rows of all nodes that are meant: each node's share of every limit.
+/// Returns a row for each limit on each node in `scope`.
 pub(crate) async fn limits(
     ports: &Ports,
     scope: Scope,
@@ -46,8 +46,8 @@ pub(crate) async fn limits(
     Ok(proto::LimitsReply { rows, end: Some(end) })
 }
 
-/// The limits that are in use here, by the directives that set them in the modes that queues have.
-/// Delivery knows each by one name in both modes, so that its count goes on when the mode changes.
+/// The limits in use on this node, each named after the directive that sets it in its queue's
+/// current mode. Delivery uses one name for both modes, so that the count survives a mode change.
 pub(crate) fn in_force(ports: &Ports) -> Vec<LimitFigures> {
     let modes = Modes::new(ports);
     let mut limits = ports.delivery.limits();

@@ -1,4 +1,4 @@
-//! `show message`: all that the cluster knows of one message.
+//! The `show message` call: everything the cluster knows about one message.
 
 use std::time::Duration;
 
@@ -19,12 +19,12 @@ use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::refused;
 use crate::service::Ports;
 
-/// How long another node may take to find a message.
+/// Timeout for another node's lookup of a message.
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// One message with all its recipients, as the node tells it that leads its partition; without a
-/// leader, as any replica knows it. The node that an operator asks looks for its past in accounting
-/// files, once for all nodes.
+/// Returns a message with all its recipients, as reported by the leader of its partition or,
+/// without a leader, by any replica. With `with_past`, its history is added from the accounting
+/// files. Only the node that the operator asked does that, once for all nodes.
 pub(crate) async fn message(
     ports: &Ports,
     scope: Scope,
@@ -46,13 +46,13 @@ pub(crate) async fn message(
     let (own, (others, missing)) = tokio::join!(here(ports, id), others);
     let own = own.map(|reply| (ports.cluster.me(), reply));
     let theirs = others.into_iter().filter_map(|(node, reply)| Some((node, reply?)));
-    // The leader knows best: other replicas may be behind.
+    // Prefer the leader's reply, because other replicas may lag.
     let rank = |(node, reply): &(NodeId, proto::MessageReply)| {
         (reply.leader == node.0, reply.finished.is_empty())
     };
     let best = own.into_iter().chain(theirs).max_by_key(rank).map(|(_, reply)| reply);
     if !with_past {
-        return best.ok_or_else(|| Status::not_found(format!("{id} is not here")));
+        return best.ok_or_else(|| Status::not_found(format!("{id} is not on this node")));
     }
     let best = match best {
         Some(waits) if waits.finished.is_empty() => {
@@ -76,8 +76,8 @@ pub(crate) async fn message(
     Ok(proto::MessageReply { missing, finished, outcomes, unnamed, cut, ..best })
 }
 
-/// A message that waits, with the attempts before the last one, and what became of recipients that
-/// are finished.
+/// Adds accounting rows to a message that is still queued, for its earlier attempts and its
+/// finished recipients.
 async fn so_far(
     ports: &Ports,
     scope: Scope,
@@ -93,7 +93,7 @@ async fn so_far(
 
 const FINISHED: &str = "all its recipients are finished";
 
-/// Why a message was not found, and where to look.
+/// The error text for a message that was not found, with a hint where to look.
 async fn absent(
     ports: &Ports,
     id: MessageId,
@@ -104,14 +104,14 @@ async fn absent(
         missing.iter().map(|gone| format!("n{}: {}", gone.node, gone.reason)).collect();
     let gone = match gone.is_empty() {
         true => String::new(),
-        false => format!(" (these nodes were not asked: {})", gone.join("; ")),
+        false => format!(" (these nodes did not answer: {})", gone.join("; ")),
     };
     let place = accounting_place(ports).await;
     let why = why_no_row(filed);
-    format!("no message {id} waits{gone}: it is finished, or never was here; {place}{why}")
+    format!("no message {id} is queued{gone}: it is finished, or was never here; {place}{why}")
 }
 
-/// Where rows of finished messages are.
+/// A hint that names the accounting files, which have the rows of finished messages.
 async fn accounting_place(ports: &Ports) -> String {
     let figures = ports.accounting.figures().await;
     let node = figures.collector.map(|node| format!(" of {node}")).unwrap_or_default();
@@ -122,7 +122,7 @@ async fn accounting_place(ports: &Ports) -> String {
     format!("look in the accounting files{node}: {}", files.join(", "))
 }
 
-/// What this node knows of a message.
+/// Looks a message up on this node.
 async fn here(ports: &Ports, id: MessageId) -> Option<proto::MessageReply> {
     let Located { locator, term, stored } = ports.queue.find(id).await?;
     let groups = ports.cluster.groups();
@@ -206,17 +206,17 @@ fn origin(origin: &Origin) -> String {
     }
 }
 
-/// What decides whether a recipient is sent now.
+/// The state that determines whether a recipient can be sent now.
 struct Around<'a> {
     held: &'a Held,
     now: Timestamp,
     leader: Option<NodeId>,
-    /// This node leads: it knows what delivery does.
+    /// Whether this node leads the partition, and therefore knows the delivery activity.
     here: bool,
     activity: Option<&'a Activity>,
-    /// Connections that the queue may have, and the directive that says so.
+    /// The queue's connection limit, and the directive that sets it.
     most: Option<(u32, &'static str)>,
-    /// What the queue waits for under limits that have nothing left.
+    /// What the queue is waiting for, if one of its limits is exhausted.
     spent: Option<String>,
     backoff: Option<Backoff>,
 }
@@ -252,7 +252,7 @@ fn recipient_state(stored: &Stored, number: usize, around: &Around<'_>) -> proto
     }
 }
 
-/// The reply that decided, or our reason.
+/// The server's SMTP reply, or the local reason if there was no reply.
 pub(crate) fn explanation(outcome: &Outcome) -> String {
     if outcome.reply.is_empty() { outcome.reason.clone() } else { outcome.reply.clone() }
 }
@@ -265,7 +265,7 @@ pub(crate) fn unknown(attempt: UnknownAttempt) -> proto::UnknownAttempt {
     }
 }
 
-/// Why the recipient is not sent at this moment, with what delivery knows of its queue.
+/// Explains why the recipient is not being sent now, using the delivery activity of its queue.
 fn why_not_now(
     stored: &Stored,
     waiting: &Waiting,
@@ -307,7 +307,7 @@ fn why_not_now(
     }
 }
 
-/// What the recipient waits for at this moment, and the command that ends the wait.
+/// Describes what the recipient is waiting for, and the command that ends the wait.
 pub(crate) fn waiting_for(
     stored: &Stored,
     waiting: &Waiting,

@@ -1,5 +1,5 @@
-//! How old the oldest mail of queues is. Nothing is remembered of it: the store is read when an operator
-//! asks, for the queues that are shown, and of a long queue only a part.
+//! Age of the oldest message in each queue. It is not tracked: the store is scanned on request,
+//! only for the queues shown, and only partly for a long queue.
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
@@ -9,10 +9,10 @@ use super::show::Listed;
 use crate::rpc::fan_out::{self, Scope};
 use crate::service::Ports;
 
-/// Queues that are looked at for one answer. The protocol says it, too.
+/// Maximum number of queues scanned for one reply. The protocol documents this number.
 const QUEUES_MAX: usize = 200;
 
-/// Says in rows how old the oldest mail is, over all nodes that are meant.
+/// Fills in each row's age of the oldest message, over all nodes in `scope`.
 pub(crate) async fn add(ports: &Ports, scope: Scope, listed: &mut Listed<proto::QueueRow>) {
     let shown = listed.rows.iter().take(QUEUES_MAX);
     let request = proto::OldestMailRequest { queues: shown.map(|row| row.name.clone()).collect() };
@@ -21,7 +21,8 @@ pub(crate) async fn add(ports: &Ports, scope: Scope, listed: &mut Listed<proto::
         async move { Ok(peer.oldest_mail(request).await?.into_inner()) }
     });
     let ((others, gone), own) = tokio::join!(others, here(ports, &request));
-    // Who told of its queues and not of their ages may have older mail; the others are named anyway.
+    // A node that listed its queues but did not report ages may have older mail. Nodes that did
+    // neither are already listed as missing.
     let known = &listed.end.missing;
     let is_partial = gone.iter().any(|gone| known.iter().all(|known| known.node != gone.node));
     let replies = others.into_iter().map(|(_, reply)| reply).chain([own]);
@@ -35,7 +36,8 @@ pub(crate) async fn add(ports: &Ports, scope: Scope, listed: &mut Listed<proto::
     }
 }
 
-/// The same for this node alone. One queue after the other: delivery reads the store as well.
+/// Finds the age of the oldest message in each requested queue on this node. Queues are scanned one
+/// at a time, because delivery also reads the store.
 pub(crate) async fn here(
     ports: &Ports,
     request: &proto::OldestMailRequest,
@@ -43,7 +45,7 @@ pub(crate) async fn here(
     let now = Timestamp::now();
     let mut queues = Vec::new();
     for name in request.queues.iter().take(QUEUES_MAX) {
-        // Any text is a name.
+        // Parsing a queue name cannot fail.
         let Ok(name) = name.parse::<QueueName>();
         let oldest = ports.queue.oldest(name).await;
         queues.push(proto::OldestMail {

@@ -1,4 +1,4 @@
-//! Goes through the stored messages page by page, so that memory does not depend on their number.
+//! Paginated scan of the stored messages, so that memory use does not depend on their number.
 
 use std::sync::Arc;
 
@@ -9,14 +9,14 @@ use convoy_state::model::{Operation, Stored, Target};
 /// Messages per page.
 const PAGE: usize = 64;
 
-/// Recipients changed by one entry of the log.
+/// Maximum number of recipients changed by one Raft log entry.
 const TARGETS_PER_OPERATION: usize = 500;
 
-/// A way through the store. Messages that come in meanwhile may or may not be met.
+/// A cursor over the stored messages. Messages that arrive during the scan may or may not be seen.
 pub(crate) struct Walk {
     store: Arc<dyn Inspect>,
     after: Option<Locator>,
-    /// Messages met so far.
+    /// Number of messages seen so far.
     pub(crate) examined: u64,
 }
 
@@ -34,7 +34,8 @@ impl Walk {
     }
 }
 
-/// Applies an operation to `targets` in entries of bounded size; gives the recipients changed.
+/// Applies an operation to `targets` in log entries of bounded size. Returns how many recipients
+/// were changed.
 pub(crate) async fn operate(
     store: &dyn Inspect,
     mut targets: Vec<Target>,

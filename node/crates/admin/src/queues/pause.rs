@@ -1,4 +1,4 @@
-//! `pause`, `resume` and `schedule`.
+//! The calls that pause, resume and schedule queues and jobs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::{not_recorded, refused};
 use crate::service::Ports;
 
-/// The longest job id that can be paused, in bytes.
+/// Maximum length in bytes of a job id that can be paused.
 const LONGEST_JOB: usize = 512;
 
-/// A change of one switch, on all nodes.
+/// Adds or removes one pause rule, on all nodes.
 async fn change(
     ports: &Ports,
     switch: Switch,
@@ -32,16 +32,16 @@ async fn change(
     let switched = ports.queue.switch(change.clone()).await.map_err(not_recorded)?;
     if switched == Switched::TooMany {
         return Err(Status::resource_exhausted(format!(
-            "{MOST_PATTERNS} patterns are set already: use one with * instead of many"
+            "the limit of {MOST_PATTERNS} patterns is reached: use one with * instead of many"
         )));
     }
-    // What is known here follows a moment later.
+    // The local state is updated a moment later, so apply the change to a copy.
     change.apply(&mut known);
     let still_held_by = change.still_held_by(&known);
     Ok(proto::SwitchReply { changed: switched == Switched::Changed, still_held_by })
 }
 
-/// Holds the queues that match, those to come included.
+/// Pauses the matching queues, including those created later.
 pub(crate) async fn pause_queue(ports: &Ports, text: &str) -> Result<proto::SwitchReply, Status> {
     let pattern = QueuePattern::parse(text).map_err(refused)?.to_string();
     let reply = change(ports, Switch::PausedQueues, Turn::On, &pattern).await?;
@@ -49,7 +49,7 @@ pub(crate) async fn pause_queue(ports: &Ports, text: &str) -> Result<proto::Swit
     Ok(reply)
 }
 
-/// Lets the queues that match go.
+/// Resumes the matching queues.
 pub(crate) async fn resume_queue(ports: &Ports, text: &str) -> Result<proto::SwitchReply, Status> {
     let pattern = QueuePattern::parse(text).map_err(refused)?.to_string();
     let reply = change(ports, Switch::PausedQueues, Turn::Off, &pattern).await?;
@@ -57,7 +57,7 @@ pub(crate) async fn resume_queue(ports: &Ports, text: &str) -> Result<proto::Swi
     Ok(reply)
 }
 
-/// Holds the recipients of a job.
+/// Pauses the recipients of a job.
 pub(crate) async fn pause_job(ports: &Ports, id: &str) -> Result<proto::SwitchReply, Status> {
     let id = job(id)?;
     let reply = change(ports, Switch::PausedJobs, Turn::On, id).await?;
@@ -65,7 +65,7 @@ pub(crate) async fn pause_job(ports: &Ports, id: &str) -> Result<proto::SwitchRe
     Ok(reply)
 }
 
-/// Lets the recipients of a job go.
+/// Resumes the recipients of a job.
 pub(crate) async fn resume_job(ports: &Ports, id: &str) -> Result<proto::SwitchReply, Status> {
     let id = job(id)?;
     let reply = change(ports, Switch::PausedJobs, Turn::Off, id).await?;
@@ -76,16 +76,16 @@ pub(crate) async fn resume_job(ports: &Ports, id: &str) -> Result<proto::SwitchR
 fn job(id: &str) -> Result<&str, Status> {
     if id.is_empty() || id.len() > LONGEST_JOB || id.contains(char::is_control) {
         return Err(Status::invalid_argument(format!(
-            "a job id is text of 1 to {LONGEST_JOB} bytes"
+            "a job id must be text of 1 to {LONGEST_JOB} bytes"
         )));
     }
     Ok(id)
 }
 
-/// How long another node may take to go through its store.
+/// Timeout for another node's scan of its store.
 const SCHEDULE_DEADLINE: Duration = Duration::from_secs(60);
 
-/// Makes the queues that match try now, on all nodes that are meant.
+/// Retries the matching queues now, on all nodes in `scope`.
 pub(crate) async fn schedule(
     ports: &Ports,
     scope: Scope,
@@ -114,8 +114,8 @@ pub(crate) async fn schedule(
     })
 }
 
-/// A recipient that a server deferred by an answer of its own keeps its time unless
-/// `retry_recipients` is set.
+/// Retries the matching queues on this node. A recipient that was deferred individually keeps its
+/// retry time unless `retry_recipients` is set.
 async fn schedule_here(
     ports: &Ports,
     request: &proto::ScheduleRequest,
@@ -136,7 +136,7 @@ async fn schedule_here(
     for name in &matching {
         ports.delivery.wake(name.clone());
     }
-    // A queue may have filled since it was listed.
+    // A queue may have received mail since the queues were listed.
     matching.extend(scheduled.iter().cloned());
     let names = |queues: &BTreeSet<QueueName>| queues.iter().map(ToString::to_string).collect();
     Ok(proto::ScheduleReply {
@@ -149,7 +149,8 @@ async fn schedule_here(
     })
 }
 
-/// Makes recipients due that wait for later, and notes their queues.
+/// Makes the matching recipients due now, and adds their queues to `queues`. Returns how many were
+/// changed.
 pub(crate) async fn make_due(
     ports: &Ports,
     pattern: &QueuePattern,

@@ -1,5 +1,5 @@
-//! `show rates`: what became of recipients lately, by domain, virtual MTA or queue, over all nodes that
-//! are meant.
+//! The `show rates` call: recent deliveries, deferrals and bounces by domain, virtual MTA or queue,
+//! summed over the nodes in scope.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

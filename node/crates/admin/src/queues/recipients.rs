@@ -1,4 +1,5 @@
-//! `list` and `delete`: commands on recipients that wait, here and then on each other node.
+//! The `list` and `delete` calls on queued recipients. They run on this node first, then on each
+//! other node in sequence.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use crate::service::Ports;
 
 pub(crate) type Items<T> = mpsc::Sender<Result<T, Status>>;
 
-/// Shows or changes the recipients that match.
+/// Lists or changes the matching recipients.
 pub(crate) fn list(
     ports: &Arc<Ports>,
     scope: Scope,
@@ -60,7 +61,7 @@ const fn shows(action: proto::ListAction) -> bool {
     matches!(action, proto::ListAction::Show | proto::ListAction::Unspecified)
 }
 
-/// Passes on what another node lists, or what it changes.
+/// Runs the request on another node, and forwards its rows or adds up its changes.
 async fn list_there(
     mut peer: Peer,
     request: &proto::ListRequest,
@@ -68,7 +69,7 @@ async fn list_there(
     items: &Items<proto::ListItem>,
 ) -> Result<(), Status> {
     let left = request.max_items.saturating_sub(done.recipients);
-    // Nothing is left to show or change, but is there more?
+    // The limit is reached, so only probe whether this node has more matches.
     let probes = request.max_items > 0 && left == 0;
     let passed = match probes {
         true => proto::ListRequest {
@@ -86,16 +87,16 @@ async fn list_there(
     let mut theirs = called.map_err(|_| fan_out::late(fan_out::DEADLINE))??.into_inner();
     let late = |_| fan_out::late(most);
     loop {
-        // Every page is a sign of life.
+        // The timeout restarts with every item, since the node reports progress after each page.
         let item = tokio::time::timeout(most, theirs.message()).await.map_err(late)??;
         match item.and_then(|item| item.item) {
             Some(Item::Row(_)) if probes => {
                 done.more = true;
                 return Ok(());
             }
-            // It does not know what to do, and shows whom it is about.
+            // An older node does not know the action, and lists the recipients instead.
             Some(Item::Row(_)) if !shows(request.action()) => {
-                return Err(Status::unimplemented("an older version"));
+                return Err(Status::unimplemented("its version does not support this action"));
             }
             Some(Item::Row(row)) => {
                 done.recipients += 1;
@@ -113,12 +114,12 @@ async fn list_there(
                 return Ok(());
             }
             Some(Item::Examined(_)) => {}
-            None => return Err(Status::unavailable("its answer broke off")),
+            None => return Err(Status::unavailable("its reply was cut short")),
         }
     }
 }
 
-/// Goes through the messages of this node.
+/// Scans this node's messages, and lists or changes the matching recipients.
 async fn list_here(
     ports: &Ports,
     scope: Scope,
@@ -163,7 +164,7 @@ async fn list_here(
     Ok(done)
 }
 
-/// Holds, releases or schedules.
+/// Holds, releases or schedules the targets. Returns how many were changed.
 async fn change(
     ports: &Ports,
     action: proto::ListAction,
@@ -172,7 +173,7 @@ async fn change(
 ) -> Result<u64, Status> {
     let queue = ports.queue.as_ref();
     match action {
-        // What is rerouted does not come here.
+        // Rerouting is handled elsewhere and never reaches this function.
         proto::ListAction::Unspecified | proto::ListAction::Show | proto::ListAction::Reroute => {
             Ok(0)
         }
@@ -218,7 +219,7 @@ fn row(
     }
 }
 
-/// Deletes the recipients that match.
+/// Deletes the matching recipients.
 pub(crate) fn delete(
     ports: &Arc<Ports>,
     scope: Scope,
@@ -227,7 +228,7 @@ pub(crate) fn delete(
     let filter = Filter::read(request.filter.as_ref()).map_err(refused)?;
     if filter.queue.is_none() && filter.job_id.is_none() {
         return Err(Status::invalid_argument(
-            "delete needs --queue or --jobid; write --queue=*/* to mean everything",
+            "delete needs --queue or --jobid; use --queue=*/* to select everything",
         ));
     }
     let accounted = !request.no_accounting;
@@ -252,7 +253,7 @@ pub(crate) fn delete(
     }))
 }
 
-/// Passes on what another node deletes.
+/// Runs the deletion on another node, and forwards its progress.
 async fn delete_there(
     mut peer: Peer,
     request: &proto::DeleteRequest,
@@ -266,7 +267,7 @@ async fn delete_there(
     loop {
         let page =
             tokio::time::timeout(CHANGE_DEADLINE, theirs.message()).await.map_err(late)??;
-        let page = page.ok_or_else(|| Status::unavailable("its answer broke off"))?;
+        let page = page.ok_or_else(|| Status::unavailable("its reply was cut short"))?;
         progress.examined = before.examined + page.examined;
         progress.deleted = before.deleted + page.deleted;
         if page.finished || items.is_closed() {
@@ -277,10 +278,10 @@ async fn delete_there(
     }
 }
 
-/// How long another node may take to change what it finds on one page.
+/// Timeout for another node to change the recipients of one page.
 const CHANGE_DEADLINE: Duration = Duration::from_secs(20);
 
-/// Deletes on this node, page by page; nothing when the client has gone.
+/// Deletes on this node, page by page. Returns `None` if the client disconnected.
 async fn delete_here(
     ports: &Ports,
     filter: &Filter,
@@ -306,7 +307,8 @@ async fn delete_here(
                     ..deletion(ports, &stored.envelope, waiting, now)
                 });
                 targets.push(target(stored, waiting, record));
-                // Every row repeats the headers, so the rows of a page may not fit into memory.
+                // Every row repeats the headers, so the rows of a whole page might not fit into
+                // memory.
                 logged_bytes += headers.iter().map(|(_, value)| value.len()).sum::<usize>();
                 if logged_bytes >= SPLIT_BYTES {
                     let targets = std::mem::take(&mut targets);
@@ -319,7 +321,7 @@ async fn delete_here(
         progress.examined = walk.examined;
         if items.send(Ok(progress.clone())).await.is_err() {
             tracing::info!(
-                "delete stopped: mtactl went away after {} recipients",
+                "delete stopped after {} recipients: mtactl disconnected",
                 progress.deleted
             );
             return Ok(None);
@@ -329,7 +331,7 @@ async fn delete_here(
     Ok(Some(progress))
 }
 
-/// Does some accounting file want a row for the deletion?
+/// Whether any accounting file records the recipient's deletion.
 fn wants_row(ports: &Ports, recipient: &Recipient) -> bool {
     let config = ports.runtime.config();
     let queue = &recipient.queue;
@@ -340,7 +342,7 @@ fn wants_row(ports: &Ports, recipient: &Recipient) -> bool {
             .contains(&RecordType::Bounce)
 }
 
-/// What accounting files want of the header of a message that bounces.
+/// The message's header fields that accounting files log in bounce records.
 async fn headers(ports: &Ports, message: Locator) -> Vec<(String, String)> {
     let config = ports.runtime.config();
     let names = config.accounting_headers(RecordType::Bounce);
@@ -351,12 +353,12 @@ async fn headers(ports: &Ports, message: Locator) -> Vec<(String, String)> {
     Headers::parse(&text).values(names)
 }
 
-/// The accounting row of a deletion.
+/// Builds the accounting record of a deletion.
 fn deletion(ports: &Ports, envelope: &Envelope, waiting: &Waiting, now: Timestamp) -> Record {
     let number = usize::from(waiting.recipient);
     let config = ports.runtime.config();
     let mut record = Record::of(RecordType::Bounce, now, envelope, number);
-    // Other rows about the message show the sender that its virtual MTA gives it.
+    // Use the sender as rewritten by the virtual MTA, as the message's other rows do.
     if envelope.origin != Origin::Internal
         && let Some(sender) = config.sender_by(&record.vmta, &record.orig)
     {
@@ -371,7 +373,8 @@ fn deletion(ports: &Ports, envelope: &Envelope, waiting: &Waiting, now: Timestam
     };
     record.set_outcome(&outcome);
     record.first_attempt_at = waiting.first_attempt_at;
-    // Patterns of categories see the bare code.
+    // Bounce category patterns are matched against the bare status code, followed by the
+    // diagnostic.
     let text = format!("{};{}", outcome.status, record.dsn_diag);
     record.bounce_cat = config.bounce_category(&text).to_owned();
     record

@@ -1,4 +1,4 @@
-//! `reroute`: recipients that wait go on by other virtual MTAs.
+//! The `reroute` action, which moves queued recipients to other virtual MTAs.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::recipients::Items;
 use crate::rpc::fan_out::Scope;
 use crate::service::Ports;
 
-/// The virtual MTAs that are asked for; none when something else is.
+/// The target virtual MTAs of a reroute request, or `None` for any other action.
 pub(crate) fn goals(
     ports: &Ports,
     filter: &Filter,
@@ -27,7 +27,7 @@ pub(crate) fn goals(
     }
     if filter.queue.is_none() && filter.job_id.is_none() {
         return Err(Status::invalid_argument(
-            "reroute needs --queue or --jobid; write --queue=*/* to mean everything",
+            "reroute needs --queue or --jobid; use --queue=*/* to select everything",
         ));
     }
     let (config, name) = (ports.runtime.config(), &request.vmta);
@@ -38,7 +38,7 @@ pub(crate) fn goals(
     config.pools.get(name).map(|pool| Some(pool.members.clone())).ok_or_else(unknown)
 }
 
-/// Goes through the messages of this node.
+/// Scans this node's messages and reroutes the matching recipients.
 pub(crate) async fn here(
     ports: &Ports,
     scope: Scope,
@@ -71,7 +71,7 @@ pub(crate) async fn here(
     done
 }
 
-/// Recipients of a message that are meant and can go on.
+/// The recipients of a message that match the filter and can be rerouted.
 fn recipients(
     stored: &Stored,
     filter: &Filter,
@@ -83,7 +83,8 @@ fn recipients(
     (!meant.is_empty()).then_some((stored.locator, meant))
 }
 
-/// Is one of them another than that of the queue? Mail that is not to be sent at all stays.
+/// Whether `by` contains a virtual MTA other than the queue's own. Mail in a pseudo-queue that
+/// sends nothing is never rerouted.
 fn leads_on(queue: &QueueName, by: &[String]) -> bool {
     !sends_nothing(&queue.domain) && by.iter().any(|vmta| *vmta != queue.vmta)
 }

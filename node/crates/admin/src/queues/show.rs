@@ -1,5 +1,5 @@
-//! `show queues`, `domains`, `vmtas` and `jobs`: what the queue holds, joined with what delivery
-//! does about it, filtered, sorted and cut.
+//! The `show queues`, `domains`, `vmtas` and `jobs` calls. They join the queue's contents with the
+//! delivery activity, then filter, sort and truncate the rows.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -19,21 +19,22 @@ use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::{Stream, refused, stream};
 use crate::service::Ports;
 
-/// One queue: what it holds and what is done about it.
+/// One queue's contents and delivery activity.
 struct Joined {
     name: QueueName,
     figures: QueueFigures,
     activity: Activity,
-    /// This node has some of its recipients.
+    /// Whether this node has any of the queue's recipients.
     is_here: bool,
-    /// None of them is due, now or later.
+    /// Whether none of its recipients is due, now or later.
     is_on_hold: bool,
 }
 
-/// Events of one queue that are shown, unless some node keeps more.
+/// Number of events shown per queue, unless a node keeps more.
 const EVENTS: usize = 10;
 
-/// Queues that match, over all nodes that are meant, by name; and the nodes that are missing.
+/// The matching queues, summed over the nodes in `scope` and sorted by name, and the nodes that did
+/// not respond.
 async fn joined(
     ports: &Ports,
     scope: Scope,
@@ -74,7 +75,7 @@ async fn joined(
     (all.into_values().collect(), missing)
 }
 
-/// A queue as another node told it.
+/// Converts a queue row received from another node.
 fn of_row(row: proto::QueueRow) -> Joined {
     let given = |ms: u64| (ms > 0).then_some(Timestamp(ms));
     let event = |event: proto::QueueEvent| Event {
@@ -86,7 +87,7 @@ fn of_row(row: proto::QueueRow) -> Joined {
         at: Timestamp(event.at_ms),
         text: event.text,
     };
-    // Any text is a name.
+    // Parsing a queue name cannot fail.
     let Ok(name) = row.name.parse::<QueueName>();
     Joined {
         name,
@@ -108,12 +109,13 @@ fn of_row(row: proto::QueueRow) -> Joined {
 }
 
 impl Joined {
-    /// Who has none of the recipients says nothing of them.
+    /// Whether no recipient is due. A node without recipients counts as true, so that it does not
+    /// affect the merged value.
     const fn has_none_due(&self) -> bool {
         self.is_on_hold || self.figures.recipients == 0
     }
 
-    /// Adds what another node has of the same queue.
+    /// Merges in another node's part of the same queue.
     fn add(&mut self, other: Self) {
         self.is_on_hold = self.has_none_due() && other.has_none_due();
         add(&mut self.figures, other.figures);
@@ -130,14 +132,14 @@ impl Joined {
         let most = EVENTS.max(own.events.len()).max(other.events.len());
         own.events.extend(other.events);
         own.events.sort_by_key(|event| event.at);
-        // Every node tells of a change of mode.
+        // Every node reports the same mode change.
         own.events.dedup_by(|one, other| one.kind == EventKind::Mode && one == other);
         let surplus = own.events.len().saturating_sub(most);
         own.events.drain(..surplus);
     }
 }
 
-/// Queues of this node that hold recipients or are in delivery's memory, by name.
+/// This node's queues that hold recipients or have delivery activity, sorted by name.
 fn joined_here(ports: &Ports, wanted: impl Fn(&QueueName) -> bool) -> Vec<Joined> {
     let mut activity = ports.delivery.activity();
     let mut figures: BTreeMap<QueueName, QueueFigures> = BTreeMap::new();
@@ -153,7 +155,8 @@ fn joined_here(ports: &Ports, wanted: impl Fn(&QueueName) -> bool) -> Vec<Joined
         .into_iter()
         .map(|(name, mut figures)| {
             let activity = activity.remove(&name).unwrap_or_default();
-            // Figures keep the time of what was tried since; delivery knows when it goes on.
+            // The store's due time may belong to a recipient that has since been tried, so prefer
+            // delivery's.
             if figures.recipients > 0 {
                 figures.next_due = activity.next_due.or(figures.next_due);
             }
@@ -164,7 +167,7 @@ fn joined_here(ports: &Ports, wanted: impl Fn(&QueueName) -> bool) -> Vec<Joined
         .collect()
 }
 
-/// Adds the figures of another partition.
+/// Adds the totals of another partition.
 fn add(sum: &mut QueueFigures, more: QueueFigures) {
     sum.recipients += more.recipients;
     sum.bytes += more.bytes;
@@ -174,15 +177,15 @@ fn add(sum: &mut QueueFigures, more: QueueFigures) {
     };
 }
 
-/// The rows of a table that are shown, and what there is in all.
+/// The rows of a table that are shown, and the totals over all rows.
 pub(crate) struct Listed<R> {
     pub(crate) rows: Vec<R>,
     pub(crate) end: proto::ListEnd,
-    /// In all rows, also in those that are not shown.
+    /// The recipients in all rows, including those not shown.
     pub(crate) recipients: u64,
 }
 
-/// Sorts by name, or by the greatest first, and cuts.
+/// Sorts the rows by name or in descending size, and truncates them to `most` (0 keeps all).
 fn arrange<R>(
     mut rows: Vec<R>,
     sort: proto::Sort,
@@ -191,7 +194,7 @@ fn arrange<R>(
     size: impl Fn(&R) -> (u64, u64),
 ) -> Listed<R> {
     match sort {
-        // The rows come sorted by name.
+        // The rows are already sorted by name.
         proto::Sort::Unspecified | proto::Sort::Name => {}
         proto::Sort::Recipients => rows.sort_by_key(|row| Reverse(size(row).0)),
         proto::Sort::Size => rows.sort_by_key(|row| Reverse(size(row).1)),
@@ -205,7 +208,7 @@ fn arrange<R>(
     Listed { rows, end, recipients }
 }
 
-/// Streams rows and their end.
+/// Streams the rows, followed by the trailer.
 fn send<R, I>(
     listed: Listed<R>,
     row_item: impl Fn(R) -> I + Send + 'static,
@@ -226,7 +229,7 @@ where
     })
 }
 
-/// `show queues`.
+/// Handles `show queues`.
 pub(crate) async fn queues(
     ports: &Ports,
     scope: Scope,
@@ -241,7 +244,7 @@ pub(crate) async fn queues(
     Ok(send(listed, move |r| item(Item::Row(r)), move |e| item(Item::End(e))))
 }
 
-/// Queues as they are asked for.
+/// Returns the queues that match the request, sorted and truncated.
 pub(crate) async fn list_queues(
     ports: &Ports,
     scope: Scope,
@@ -267,7 +270,7 @@ pub(crate) async fn list_queues(
         for (is_here, row) in &mut listed.rows {
             let Ok(name) = row.name.parse::<QueueName>();
             let settings = config.queue(&name.domain, &name.vmta);
-            // What this node has used up holds up nobody else's recipients.
+            // Limits exhausted on this node do not delay recipients on other nodes.
             let spent =
                 is_here.then(|| all_spent.waiting_for(&name, row.connections > 0)).flatten();
             let (paused_by, spent) = (held.paused_by(&name), spent.as_deref());
@@ -351,7 +354,7 @@ fn wants_queue(request: &proto::QueuesRequest, row: &proto::QueueRow) -> bool {
     if request.unfiltered {
         return true;
     }
-    // A queue without recipients is shown to those who ask for connections or errors.
+    // An empty queue is shown only when filtering for connections or errors.
     (row.recipients > 0 || request.connected || request.errors)
         && (!request.connected || row.connections > 0)
         && (!request.unconnected || row.connections == 0)
@@ -361,7 +364,7 @@ fn wants_queue(request: &proto::QueuesRequest, row: &proto::QueueRow) -> bool {
         && (mode == proto::QueueMode::Unspecified || row.mode() == mode)
 }
 
-/// `show domains`: queues added up over the virtual MTAs.
+/// Handles `show domains`: queue totals per domain, over all virtual MTAs.
 pub(crate) async fn domains(
     ports: &Ports,
     scope: Scope,
@@ -373,7 +376,7 @@ pub(crate) async fn domains(
     Ok(send(listed, move |r| item(Item::Row(r)), move |e| item(Item::End(e))))
 }
 
-/// Domains as they are asked for.
+/// Returns the domains that match the request, sorted and truncated.
 pub(crate) async fn list_domains(
     ports: &Ports,
     scope: Scope,
@@ -409,7 +412,7 @@ pub(crate) async fn list_domains(
     arrange(rows, request.sort(), request.max_items, missing, size)
 }
 
-/// `show vmtas`: queues added up over the domains.
+/// Handles `show vmtas`: queue totals per virtual MTA, over all domains.
 pub(crate) async fn vmtas(
     ports: &Ports,
     scope: Scope,
@@ -421,7 +424,7 @@ pub(crate) async fn vmtas(
     Ok(send(listed, move |r| item(Item::Row(r)), move |e| item(Item::End(e))))
 }
 
-/// Virtual MTAs as they are asked for.
+/// Returns the virtual MTAs, sorted and truncated as requested.
 pub(crate) async fn list_vmtas(
     ports: &Ports,
     scope: Scope,
@@ -437,7 +440,7 @@ pub(crate) async fn list_vmtas(
             name: queue.name.vmta.clone(),
             ..proto::VmtaRow::default()
         });
-        // A queue is a domain of its virtual MTA.
+        // Within a virtual MTA, each queue is one domain.
         row.domains += 1;
         row.recipients += queue.figures.recipients;
         row.bytes += queue.figures.bytes;
@@ -448,7 +451,7 @@ pub(crate) async fn list_vmtas(
     arrange(rows, request.sort(), request.max_items, missing, size)
 }
 
-/// `show jobs`.
+/// Handles `show jobs`.
 pub(crate) async fn jobs(
     ports: &Ports,
     scope: Scope,
@@ -460,7 +463,7 @@ pub(crate) async fn jobs(
     send(listed, move |r| item(Item::Row(r)), move |e| item(Item::End(e)))
 }
 
-/// Jobs as they are asked for.
+/// Returns the jobs, sorted and truncated as requested.
 pub(crate) async fn list_jobs(
     ports: &Ports,
     scope: Scope,

@@ -1,4 +1,5 @@
-//! `show warmup`: how far cold virtual MTAs are with each domain. Every node knows it of all.
+//! The `show warmup` call: the warm-up progress of cold virtual MTAs per domain. The state is
+//! replicated, so no other node is asked.
 
 use std::cmp::Reverse;
 
@@ -12,7 +13,7 @@ use tonic::Status;
 use crate::rpc::reply::refused;
 use crate::service::Ports;
 
-/// Those that are meant, with what they have sent today.
+/// The matching warm-ups, with the number of recipients sent today.
 pub(crate) async fn rows(
     ports: &Ports,
     request: proto::WarmUpsRequest,
@@ -44,7 +45,7 @@ fn is_meant(pattern: &QueuePattern, one: &WarmUp) -> bool {
 }
 
 fn row(one: WarmUp, today: u32) -> proto::WarmUpRow {
-    // On another node the day may have begun already: it has for all.
+    // If another node has already started the next day, that day applies to all nodes.
     let today = today.max(one.day);
     proto::WarmUpRow {
         day: today.saturating_sub(one.first_day).saturating_add(1),

@@ -1,4 +1,4 @@
-//! Why a queue does not send now, or not more, and the command that changes it.
+//! Explains why a queue is not sending, or not sending more, and names the command that changes it.
 
 use std::collections::HashMap;
 
@@ -11,16 +11,16 @@ use super::limits;
 use crate::ports::LimitFigures;
 use crate::service::Ports;
 
-/// Limits that matter to opening connections alone.
+/// Limits that only affect the opening of connections.
 const ON_CONNECTING: &[&str] =
     &["max-connect-rate", "backoff-max-connect-rate", "smtp-out-rampup-interval"];
 
-/// Limits of this node, and its part of those of the cluster, of which nothing is left at the moment.
-/// What a queue may have of connections for itself is not among them.
+/// The limits that are currently exhausted on this node: its own, and its shares of cluster-wide
+/// ones. A queue's own connection limit is not included.
 pub(crate) struct Spent {
-    /// By the queues that they are about.
+    /// The exhausted limits, by the queue that they apply to.
     limits: HashMap<QueueName, Vec<LimitFigures>>,
-    /// `total-max-smtp-out`.
+    /// The value of `total-max-smtp-out`, if it has been reached.
     total: Option<u32>,
 }
 
@@ -37,7 +37,7 @@ impl Spent {
             true => limit.queue.domain == "*" && limit.used >= limit.granted,
             false => !limit.wait.is_zero(),
         };
-        // Where one source address may not send, another one may.
+        // Ignore per-address limits, because another source address may still be able to send.
         let is_meant = |limit: &LimitFigures| limit.source.is_empty() && is_spent(limit);
         for limit in all.into_iter().filter(is_meant) {
             limits.entry(limit.queue.clone()).or_default().push(limit);
@@ -45,7 +45,8 @@ impl Spent {
         Self { limits, total }
     }
 
-    /// What a queue waits for that has, or has not, a connection.
+    /// Describes the exhausted limit that a queue is waiting for, if any. Limits on connecting
+    /// count only if it has no connection.
     pub(crate) fn waiting_for(&self, queue: &QueueName, is_connected: bool) -> Option<String> {
         let of_vmta = QueueName { domain: "*".to_owned(), vmta: queue.vmta.clone() };
         let names = [queue, &of_vmta].into_iter();
@@ -54,7 +55,8 @@ impl Spent {
             limit.period.is_zero() || ON_CONNECTING.contains(&limit.name.as_str())
         };
         let counts = |limit: &&LimitFigures| !is_connected || !is_on_connecting(limit);
-        // Connections come first: nobody knows when one is free.
+        // Report a connection limit first, because there is no way to tell when a slot will be
+        // free.
         let worst = limits.filter(counts).max_by_key(|l| (l.period.is_zero(), l.wait));
         let Some(LimitFigures { name, queue, limit, period, wait, .. }) = worst else {
             let total = self.total.filter(|_| !is_connected)?;
@@ -69,20 +71,20 @@ impl Spent {
     }
 }
 
-/// What decides besides what its row says.
+/// The state, beyond the queue's row, that determines whether it can send.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Around<'a> {
-    /// The pattern by which the queue is paused.
+    /// The pattern that pauses the queue, if any.
     pub paused_by: Option<&'a QueuePattern>,
-    /// Connections that it may have on all nodes together, and the directive that says so.
+    /// The queue's cluster-wide connection limit, and the directive that sets it.
     pub most: Option<(u32, &'a str)>,
-    /// What it waits for under limits that have nothing left.
+    /// What the queue is waiting for, if one of its limits is exhausted.
     pub spent: Option<&'a str>,
-    /// The time now.
+    /// The current time.
     pub now: Timestamp,
 }
 
-/// What the recipients of a queue wait for; nothing when there are none.
+/// Describes what a queue's recipients are waiting for. Empty if it has none.
 pub(crate) fn waiting_for(row: &proto::QueueRow, around: &Around<'_>) -> String {
     let Around { paused_by, most, spent, now } = *around;
     let queue = &row.name;
@@ -94,7 +96,7 @@ pub(crate) fn waiting_for(row: &proto::QueueRow, around: &Around<'_>) -> String 
     }
     let used = row.connections;
     if used > 0 {
-        // Another connection would have to wait as well.
+        // An additional connection would not help while a limit is exhausted.
         if let Some(spent) = spent {
             return spent.to_owned();
         }
@@ -111,7 +113,8 @@ pub(crate) fn waiting_for(row: &proto::QueueRow, around: &Around<'_>) -> String 
              list --queue {queue} --release"
         );
     }
-    // What is due later is told apart: such recipients had an answer of their own.
+    // Recipients due later were deferred individually, so they need a different command than a
+    // queue retry.
     if row.next_due_ms > now.as_millis() {
         let due = Timestamp(row.next_due_ms);
         return format!(
@@ -135,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_reason_comes_with_what_ends_it() {
+    fn each_reason_names_the_command_that_ends_it() {
         let pattern = QueuePattern::parse("a.example/*").unwrap();
         let row = |recipients, connections, next_due_ms, retry_ms| proto::QueueRow {
             name: "a.example/v".into(),
@@ -161,7 +164,7 @@ mod tests {
             assert!(got.ends_with(expected), "{got}");
             assert_eq!(got.is_empty(), expected.is_empty(), "{got}");
         }
-        // What was due before they were held says nothing.
+        // A due time from before the recipients were held is irrelevant.
         let on_hold = proto::QueueRow { on_hold: true, ..row(5, 0, 9000, 0) };
         let around = Around { paused_by: None, most, spent: None, now: Timestamp(1000) };
         let got = waiting_for(&on_hold, &around);
@@ -179,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_has_nothing_left_is_named() {
+    fn an_exhausted_limit_is_named() {
         let limit = |name: &str, queue: &str, period_s, wait_s| LimitFigures {
             name: name.into(),
             queue: queue.parse().unwrap(),

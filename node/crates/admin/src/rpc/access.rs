@@ -1,9 +1,9 @@
-//! Who may call what, for calls that come over the cluster listener. Whoever may open the node's
-//! Unix socket may call everything.
+//! Role-based access control for admin calls on the cluster listener. A client that can open the
+//! node's Unix socket may make any call.
 
 use convoy_base::id::Role;
 
-/// What each call of the service asks for.
+/// The minimum role for each call of the admin service.
 const TABLE: &[(&str, Role)] = &[
     ("Version", Role::Monitor),
     ("Status", Role::Monitor),
@@ -17,10 +17,11 @@ const TABLE: &[(&str, Role)] = &[
     ("Settings", Role::Monitor),
     ("Message", Role::Monitor),
     ("Resolve", Role::Monitor),
-    // Of the running configuration; files are read for administrators: `caller::may_read_files`.
+    // Only for the running configuration. Checking a file needs the admin role:
+    // `caller::may_read_files`.
     ("ConfigCheck", Role::Monitor),
     ("AcctStatus", Role::Monitor),
-    // Passwords are shown to administrators only: `super::caller::may_see_secrets`.
+    // Passwords are shown only to the admin role: `caller::may_see_secrets`.
     ("ConfigHistory", Role::Monitor),
     ("ConfigShow", Role::Monitor),
     ("ConfigDiff", Role::Monitor),
@@ -35,7 +36,7 @@ const TABLE: &[(&str, Role)] = &[
     ("DkimKeys", Role::Monitor),
     ("Spf", Role::Monitor),
     ("CheckSources", Role::Monitor),
-    // `list` also holds, releases and schedules what it lists.
+    // `List` can also hold, release and schedule the recipients that it matches.
     ("List", Role::Operator),
     ("Delete", Role::Operator),
     ("PauseQueue", Role::Operator),
@@ -46,7 +47,7 @@ const TABLE: &[(&str, Role)] = &[
     ("DisableSource", Role::Operator),
     ("EnableSource", Role::Operator),
     ("Schedule", Role::Operator),
-    // A dialogue shows addresses and texts of messages, and can make recipients due.
+    // A trace reveals addresses and message content, and can make recipients due.
     ("Trace", Role::Operator),
     ("ClearDnsCache", Role::Operator),
     ("ForgetBrokenTls", Role::Operator),
@@ -55,7 +56,7 @@ const TABLE: &[(&str, Role)] = &[
     ("CertReload", Role::Operator),
     ("RotateAcct", Role::Operator),
     ("RotateLog", Role::Operator),
-    // It reads everything that is stored.
+    // An audit reads the entire store.
     ("Audit", Role::Operator),
     ("StsRefresh", Role::Operator),
     ("StsForget", Role::Operator),
@@ -75,8 +76,8 @@ const TABLE: &[(&str, Role)] = &[
     ("OperatorRevoke", Role::Admin),
 ];
 
-/// The role that a call of the administration service asks for; none for a call that does not
-/// exist, and for those of nodes.
+/// The minimum role for a call of the admin service. `None` for an unknown call and for calls that
+/// only nodes may make.
 #[must_use]
 pub fn role_for(call: &str) -> Option<Role> {
     TABLE.iter().find(|(name, _)| *name == call).map(|(_, role)| *role)
@@ -86,11 +87,11 @@ pub fn role_for(call: &str) -> Option<Role> {
 mod tests {
     use super::*;
 
-    /// Calls that nodes make to each other: nobody else may make them.
+    /// Calls that only nodes may make.
     const BETWEEN_NODES: &[&str] = &["ConfigVerify", "ConfigAwait", "OldestMail"];
 
     #[test]
-    fn every_call_has_one_row() {
+    fn every_rpc_has_exactly_one_table_entry() {
         let protocol = include_str!("../../../../../proto/convoy/admin.proto");
         let service =
             protocol.split("service Admin {").nth(1).unwrap().split("\n}").next().unwrap();
@@ -106,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn roles_grow() {
+    fn roles_are_ordered_by_privilege() {
         assert!(Role::Monitor < Role::Operator && Role::Operator < Role::Admin);
     }
 }

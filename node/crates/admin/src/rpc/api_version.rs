@@ -1,4 +1,4 @@
-//! Which edition of the administration protocol a client speaks, looked at before every call.
+//! Version check for the admin protocol, performed before every call.
 
 use convoy_proto::admin as proto;
 use convoy_proto::admin::admin_server::AdminServer;
@@ -7,13 +7,13 @@ use tonic::{Request, Status};
 
 use crate::service::Service;
 
-/// Metadata key in which a client says which [`proto::Api`] it speaks.
+/// The metadata key in which a client sends its [`proto::Api`] version.
 pub const API_KEY: &str = "convoy-api";
 
-/// Refuses clients that speak a newer API than this node.
+/// An interceptor that rejects clients with a newer API version than this node's.
 pub type CheckApi = fn(Request<()>) -> Result<Request<()>, Status>;
 
-/// The service as tonic serves it.
+/// Wraps the service in a tonic server that checks the API version.
 #[must_use]
 pub fn server(service: Service) -> InterceptedService<AdminServer<Service>, CheckApi> {
     AdminServer::with_interceptor(service, check_api)
@@ -25,8 +25,8 @@ fn check_api(request: Request<()>) -> Result<Request<()>, Status> {
         request.metadata().get(API_KEY).and_then(|v| v.to_str().ok()?.parse().ok());
     match theirs {
         Some(theirs) if theirs > ours => Err(Status::failed_precondition(format!(
-            "mtactl speaks version {theirs} of the administration protocol and this mtad version \
-             {ours}: use the mtactl that came with it ({})",
+            "mtactl speaks version {theirs} of the administration protocol, but this mtad only \
+             version {ours}: use the mtactl that came with mtad ({})",
             convoy_base::VERSION
         ))),
         Some(_) | None => Ok(request),

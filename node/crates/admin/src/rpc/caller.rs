@@ -1,14 +1,15 @@
-//! Who calls: by name, for what is to be remembered, whether it is a node, and whether they may see
-//! passwords and have files read.
+//! Caller identity and permissions: the caller's name for logs and history, whether it is a node,
+//! and whether it may see passwords or have the node read files.
 
 use convoy_base::id::{Peer, Role};
 use tonic::transport::server::UdsConnectInfo;
 use tonic::{Request, Status};
 
-/// Names of local users.
+/// The file that maps local user ids to names.
 const USERS: &str = "/etc/passwd";
 
-/// The caller's name: of the certificate, or the local user at the other end of the Unix socket.
+/// The caller's name, from its certificate or from the local user at the other end of the Unix
+/// socket.
 pub(crate) async fn name<T>(request: &Request<T>) -> String {
     if let Some(peer) = request.extensions().get::<Peer>() {
         return match peer {
@@ -24,35 +25,35 @@ pub(crate) async fn name<T>(request: &Request<T>) -> String {
     user_name(&users, user).unwrap_or_else(|| format!("uid {user}"))
 }
 
-/// Does another node ask, for what it is asked itself?
+/// Whether the caller is another node, which is fanning out a call that it received.
 pub(crate) fn is_node<T>(request: &Request<T>) -> bool {
     matches!(request.extensions().get::<Peer>(), Some(Peer::Node(_)))
 }
 
-/// Refuses to show passwords to operators who are no administrators. Whoever may open the Unix
-/// socket may see everything.
+/// Checks that the caller may see passwords. This needs the admin role or access to the Unix
+/// socket.
 pub(crate) fn may_see_secrets<T>(request: &Request<T>) -> Result<(), Status> {
     if is_administrator(request) {
         return Ok(());
     }
-    let text = format!("passwords are shown to the role {} only: leave --secrets out", Role::Admin);
+    let text = format!("only the role {} may see passwords: leave --secrets out", Role::Admin);
     Err(Status::permission_denied(text))
 }
 
-/// Refuses to read files as a configuration for operators who are no administrators: what is wrong
-/// in a file is quoted, and the node may read its own private key.
+/// Checks that the caller may have the node read a file as configuration. This needs the admin
+/// role, because diagnostics quote the file, which could be the node's private key.
 pub(crate) fn may_read_files<T>(request: &Request<T>) -> Result<(), Status> {
     if is_administrator(request) {
         return Ok(());
     }
     Err(Status::permission_denied(format!(
-        "this needs the role {}, since errors quote what stands in files of the node; without a \
-         file, the running configuration is checked",
+        "this needs the role {}, because errors quote the content of files on the node; without \
+         a file, the running configuration is checked",
         Role::Admin
     )))
 }
 
-/// Nodes are, and whoever may open the Unix socket.
+/// Whether the caller has the admin role. Nodes and clients of the Unix socket always do.
 fn is_administrator<T>(request: &Request<T>) -> bool {
     match request.extensions().get::<Peer>() {
         Some(Peer::Operator { role, .. }) => *role >= Role::Admin,
@@ -60,7 +61,7 @@ fn is_administrator<T>(request: &Request<T>) -> bool {
     }
 }
 
-/// `NAME:PASSWORD:UID:...` a line.
+/// Looks up a user id in text with one `NAME:PASSWORD:UID:...` line per user.
 fn user_name(users: &str, id: u32) -> Option<String> {
     let id = id.to_string();
     users.lines().find_map(|line| {
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_local_user_is_known_by_name() {
+    fn a_user_id_is_resolved_to_its_name() {
         let users = "root:x:0:0::/root:/bin/sh\nbroken\nmail:x:8:8:mail\n";
         assert_eq!(user_name(users, 0).as_deref(), Some("root"));
         assert_eq!(user_name(users, 8).as_deref(), Some("mail"));
@@ -83,7 +84,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_operator_is_known_by_certificate_and_sees_what_the_role_allows() {
+    async fn an_operators_name_and_permissions_come_from_the_certificate() {
         let mut request = Request::new(());
         assert_eq!(name(&request).await, "unknown");
         assert!(may_see_secrets(&request).is_ok());

@@ -1,7 +1,8 @@
-//! Asks the other nodes of the cluster, so that the one that is asked answers for all.
+//! Fan-out of admin calls to the other nodes, so that any node can answer for the whole cluster.
 //!
-//! Every call that is passed on carries [`LOCAL_KEY`], and is answered by its receiver for itself
-//! alone. A node that does not answer in time is named in the reply: there are no silent gaps.
+//! Every forwarded call carries [`LOCAL_KEY`], so its receiver answers only for itself. A node that
+//! does not respond in time is listed in the reply, so that a partial result is always
+//! recognisable.
 
 use std::time::Duration;
 
@@ -16,37 +17,38 @@ use tonic::{Code, Request, Status, Streaming};
 
 use crate::service::Ports;
 
-/// Metadata key of a call that is answered for the asked node alone.
+/// The metadata key that restricts a call to the node that receives it.
 pub const LOCAL_KEY: &str = "convoy-local";
 
-/// A node that needs longer is missing.
+/// Default timeout for a forwarded call. A node that takes longer is reported as missing.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(2);
-/// Items of a table that another node may send: more queues than any node has.
+/// Maximum number of streamed items accepted from another node, which is more than any node has
+/// queues.
 const ITEMS_MAX: usize = 1 << 20;
-/// Bytes of one reply: a status names all domains.
+/// Maximum size of a reply. A status reply can be large because it lists all domains.
 const REPLY_BYTES: usize = 64 << 20;
 
-/// Whom a call is about.
+/// The nodes that a call applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
-    /// This node.
+    /// This node only.
     Here,
     /// All nodes.
     Everywhere,
 }
 
 impl Scope {
-    /// What the caller wants.
+    /// The scope that the request's metadata selects.
     pub(crate) fn of<T>(request: &Request<T>) -> Self {
         if request.metadata().contains_key(LOCAL_KEY) { Self::Here } else { Self::Everywhere }
     }
 }
 
-/// Marks a call as one for its receiver alone. The version of the protocol is not told: during an
-/// upgrade the other node may be older, and says itself which calls it does not know.
+/// An interceptor that restricts a call to its receiver. It sends no protocol version: during an
+/// upgrade the other node may be older, and then rejects only the calls that it does not know.
 type SayLocal = fn(Request<()>) -> Result<Request<()>, Status>;
 
-/// The administration of another node.
+/// A client of another node's admin service.
 pub(crate) type Peer = AdminClient<InterceptedService<Channel, SayLocal>>;
 
 fn say_local(mut request: Request<()>) -> Result<Request<()>, Status> {
@@ -55,7 +57,7 @@ fn say_local(mut request: Request<()>) -> Result<Request<()>, Status> {
     Ok(request)
 }
 
-/// The other nodes, when they are meant; those without a connection as missing.
+/// Clients for the other nodes in `scope`. Nodes without a connection are returned as missing.
 pub(crate) fn others(ports: &Ports, scope: Scope) -> (Vec<(NodeId, Peer)>, Vec<proto::Missing>) {
     let (mut peers, mut gone) = (Vec::new(), Vec::new());
     if scope == Scope::Here {
@@ -73,12 +75,12 @@ pub(crate) fn others(ports: &Ports, scope: Scope) -> (Vec<(NodeId, Peer)>, Vec<p
     (peers, gone)
 }
 
-/// A node that is not in the reply.
+/// Builds the entry for a node that did not respond.
 pub(crate) fn missing(node: NodeId, reason: &str) -> proto::Missing {
     proto::Missing { node: node.0, reason: reason.to_owned() }
 }
 
-/// Asks all others at once, each for at most `deadline`.
+/// Calls all other nodes in `scope` concurrently, each with the timeout `deadline`.
 pub(crate) async fn ask<T, F>(
     ports: &Ports,
     scope: Scope,
@@ -94,7 +96,7 @@ where
     }
 }
 
-/// Asks those of the others that are wanted.
+/// Calls the other nodes for which `wanted` is true, concurrently.
 pub(crate) async fn ask_some<T, F>(
     ports: &Ports,
     deadline: Duration,
@@ -125,16 +127,17 @@ where
     (answers, gone)
 }
 
-/// No answer in time.
+/// The status for a call that timed out.
 pub(crate) fn late(deadline: Duration) -> Status {
     Status::deadline_exceeded(format!("no answer within {} s", deadline.as_secs()))
 }
 
-/// Why a node did not answer, in few words: the innermost cause says most.
+/// A short reason why a node did not respond, taken from the innermost cause, which is the most
+/// specific.
 pub(crate) fn reason(status: &Status) -> String {
-    // A new member serves others before it can be administered.
+    // A joining member serves other nodes before its admin service is up.
     if status.code() == Code::Unimplemented {
-        return "it is still starting, or too old for this".to_owned();
+        return "it is still starting, or its version is too old for this".to_owned();
     }
     let mut cause: Option<&dyn std::error::Error> = std::error::Error::source(status);
     let mut text = None;
@@ -147,7 +150,7 @@ pub(crate) fn reason(status: &Status) -> String {
     in_few_words(text)
 }
 
-/// What the TLS library says at length, and with a page of its manual.
+/// Shortens verbose or obscure errors of the TLS and HTTP/2 libraries.
 fn in_few_words(text: String) -> String {
     if text.contains("close_notify") {
         "it closed the connection".to_owned()
@@ -160,12 +163,12 @@ fn in_few_words(text: String) -> String {
     }
 }
 
-/// All items of a table.
+/// Collects all items of a streamed reply, up to a limit.
 pub(crate) async fn collect<T>(mut items: Streaming<T>) -> Result<Vec<T>, Status> {
     let mut all = Vec::new();
     while let Some(item) = items.message().await? {
         if all.len() >= ITEMS_MAX {
-            return Err(Status::resource_exhausted("the answer is too long"));
+            return Err(Status::resource_exhausted("the reply is too long"));
         }
         all.push(item);
     }

@@ -1,4 +1,4 @@
-//! Replies: single ones, streams, and errors as statuses.
+//! Helpers for gRPC replies: unary replies, streams, and the conversion of errors to statuses.
 
 use convoy_state::api::ReportError;
 use futures_util::future::BoxFuture;
@@ -11,11 +11,11 @@ use crate::ports::Refusal;
 /// A streamed reply.
 pub(crate) type Stream<T> = ReceiverStream<Result<T, Status>>;
 
-/// Items that may wait for a slow client.
+/// Maximum number of items buffered for a slow client.
 const ITEMS_WAITING: usize = 64;
 
-/// A reply that a task of its own produces. The task ends when the client goes away: sending then
-/// fails.
+/// Spawns a task that produces a streamed reply. When the client disconnects, sending fails and the
+/// task ends.
 pub(crate) fn stream<T, F>(
     produce: impl FnOnce(mpsc::Sender<Result<T, Status>>) -> F + Send + 'static,
 ) -> Stream<T>
@@ -32,18 +32,18 @@ where
     ReceiverStream::new(reply)
 }
 
-/// The request itself is at fault.
+/// The status for an invalid request.
 pub(crate) fn refused(error: impl std::fmt::Display) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
-/// The queue did not record an operation.
+/// The status for an operation that the queue did not commit.
 pub(crate) fn not_recorded(error: ReportError) -> Status {
     match error {
         ReportError::LostLeadership => Status::unavailable(
-            "no leader took it in time: either another node takes over, or no majority of the \
-             nodes answers (mtactl cluster status). What was done so far stays done; repeat the \
-             command",
+            "no leader committed the change in time: either another node is taking over, or no \
+             majority of the nodes answers (mtactl cluster status). The changes made so far are \
+             kept; repeat the command",
         ),
         ReportError::Stopping => Status::unavailable("mtad is stopping"),
         ReportError::TooLarge => Status::invalid_argument("the change is too large to replicate"),
@@ -60,10 +60,11 @@ impl From<Refusal> for Status {
     }
 }
 
-/// What a call gives.
+/// The result of a unary call.
 pub(crate) type Reply<T> = Result<Response<T>, Status>;
 
-/// Boxes the future, so that the large ones do not swell the generated code, and wraps the reply.
+/// Wraps a future's result in a response. The future is boxed so that large ones do not bloat the
+/// generated code.
 pub(crate) fn reply<'a, T: 'a>(
     work: impl Future<Output = Result<T, Status>> + Send + 'a,
 ) -> BoxFuture<'a, Reply<T>> {

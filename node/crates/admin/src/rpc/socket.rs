@@ -1,4 +1,5 @@
-//! The Unix socket of `mtactl`. Whoever may open it is an administrator: its mode is 0660.
+//! The admin Unix socket for `mtactl`. Any client that can open it has the admin role, so its mode
+//! is 0660.
 
 use std::fs::Permissions;
 use std::io;
@@ -7,28 +8,29 @@ use std::path::{Path, PathBuf};
 
 use tokio::net::{UnixListener, UnixStream};
 
-/// Why the socket cannot be had.
+/// Why the socket cannot be bound.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
-    /// Another program listens on it.
+    /// Another process is listening on it.
     #[error("{0}: another mtad is running")]
     InUse(PathBuf),
-    /// There is something that is no socket; it is left alone.
-    #[error("{0} is in the way and not a socket: remove it or change admin-socket")]
+    /// The path exists and is not a socket. It is not removed.
+    #[error("{0} exists and is not a socket: remove it or change admin-socket")]
     NotASocket(PathBuf),
-    /// The operating system refused.
+    /// A system call failed.
     #[error("admin-socket {path}: {source}")]
     Io {
-        /// The socket.
+        /// The socket's path.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// Listens on `path`. A socket that a former run left behind is replaced; its directory is made.
+/// Listens on `path`, creating its directory and replacing a stale socket from an earlier run.
 ///
 /// # Errors
+///
 /// See [`SocketError`].
 pub async fn bind(path: &Path) -> Result<UnixListener, SocketError> {
     let failed = |source| SocketError::Io { path: path.to_owned(), source };
@@ -58,7 +60,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_socket_left_behind_is_replaced_and_a_live_one_is_not() {
+    async fn a_stale_socket_is_replaced_and_a_live_one_is_not() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("run/mtad.sock");
         let first = bind(&path).await.unwrap();
@@ -69,7 +71,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_in_the_way_is_left_alone() {
+    async fn a_regular_file_at_the_path_is_not_removed() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("mtad.sock");
         std::fs::write(&path, "precious").unwrap();

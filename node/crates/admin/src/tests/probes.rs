@@ -1,4 +1,4 @@
-//! Probes over a real socket, with owners that say what a test wants.
+//! Tests of the health listener over a real socket, with test doubles behind it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::ports::{CertificateFigures, ConnectionFigures, HealthPort, Leadership
 use crate::service::Ports;
 use crate::testing::{Ingress, Runtime, Store, ports, stored};
 
-/// A health that a test sets.
+/// A fake health port whose leader is set by the test.
 #[derive(Default)]
 struct Health {
     leader: Mutex<Option<NodeId>>,
@@ -64,7 +64,7 @@ impl Site {
         Self { probes, health, ingress }
     }
 
-    /// Status line and body of the answer.
+    /// Sends a request, and returns the status line and the body of the response.
     async fn ask(&self, method: &str, path: &str) -> (String, String) {
         let mut stream = TcpStream::connect(self.probes.address()).await.unwrap();
         let head = format!("{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
@@ -90,7 +90,7 @@ async fn a_node_is_live_and_ready_when_it_can_store() {
 }
 
 #[tokio::test]
-async fn figures_come_from_their_owners() {
+async fn metrics_reflect_the_values_of_the_ports() {
     let site = Site::start().await;
     *site.ingress.tally.lock() = Tally { recipients: 5, messages: 2, bytes: 900 };
     *site.ingress.connections.lock() = ConnectionFigures { current: 3, top: 9 };
@@ -114,11 +114,11 @@ async fn figures_come_from_their_owners() {
 }
 
 #[tokio::test]
-async fn nothing_else_is_answered() {
+async fn other_paths_methods_and_protocols_are_rejected() {
     let site = Site::start().await;
     assert!(site.ask("GET", "/").await.0.ends_with("404 Not Found"));
     assert!(site.ask("POST", "/health/ready").await.0.ends_with("405 Method Not Allowed"));
-    // A client that speaks no HTTP is turned away, and the next one is served.
+    // A client that does not speak HTTP is rejected, and the next one is served.
     let mut stream = TcpStream::connect(site.probes.address()).await.unwrap();
     stream.write_all(b"EHLO client.example\r\n\r\n").await.unwrap();
     let mut answer = String::new();

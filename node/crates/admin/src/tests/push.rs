@@ -1,4 +1,4 @@
-//! A configuration on its way to three nodes, each a service of its own on a Unix socket.
+//! Tests of configuration pushes to three nodes, each with its own admin service on a Unix socket.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ use crate::rpc::socket;
 use crate::testing::{Board, Door, Runtime, diagnostic, ports};
 use crate::{Ports, Service, server};
 
-/// The way to the sockets in a directory.
+/// Connects to peers through the Unix sockets in a directory.
 struct Sockets {
     directory: PathBuf,
 }
@@ -53,7 +53,7 @@ struct Nodes {
 }
 
 impl Nodes {
-    /// Nodes n1 to n3, of which the given ones are up. n1 is asked.
+    /// Creates members n1 to n3 and starts those in `up`. The client is connected to n1.
     async fn start(up: &[u64]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let board = Arc::new(Board::default());
@@ -85,7 +85,7 @@ impl Nodes {
     }
 }
 
-/// Serves the administration of a node.
+/// Serves the admin service of a node.
 async fn serve(node: NodeId, runtime: &Arc<Runtime>, board: &Arc<Board>, directory: PathBuf) {
     let listener = socket::bind(&directory.join(node.to_string())).await.unwrap();
     let ports = Ports {
@@ -97,7 +97,7 @@ async fn serve(node: NodeId, runtime: &Arc<Runtime>, board: &Arc<Board>, directo
     tokio::spawn(router.serve_with_incoming(UnixListenerStream::new(listener)));
 }
 
-/// A node that switches as soon as it knows of a version, unless it has found something by then.
+/// Simulates a node that activates each new version at once, unless it has any diagnostic by then.
 async fn follow(runtime: Arc<Runtime>, board: Arc<Board>, me: NodeId) {
     use convoy_state::api::Meta as _;
     let mut cluster = Door { me, board }.cluster();
@@ -130,7 +130,7 @@ fn text(text: &str) -> proto::ConfigPushRequest {
 }
 
 #[tokio::test]
-async fn a_push_is_checked_by_all_and_waits_for_all() {
+async fn a_push_is_checked_by_all_nodes_and_waits_for_them() {
     let mut nodes = Nodes::start(&[1, 2, 3]).await;
     let reply = nodes.push(text("postmaster a@b.example\n")).await;
     assert_eq!((reply.outcome(), reply.version), (Outcome::Pushed, 1));
@@ -166,7 +166,7 @@ async fn an_error_on_one_node_changes_nothing() {
 }
 
 #[tokio::test]
-async fn an_empty_configuration_is_taken_for_a_mistake() {
+async fn an_empty_configuration_is_rejected() {
     let mut nodes = Nodes::start(&[1, 2, 3]).await;
     nodes.push(text("postmaster a@b.example\n")).await;
     let refused = nodes.client.config_push(text("# later\n")).await.unwrap_err();
@@ -175,7 +175,7 @@ async fn an_empty_configuration_is_taken_for_a_mistake() {
 }
 
 #[tokio::test]
-async fn a_member_that_is_away_holds_it_up_unless_it_is_skipped() {
+async fn an_unreachable_member_blocks_a_push_unless_it_is_skipped() {
     let mut nodes = Nodes::start(&[1, 3]).await;
     let reply = nodes.push(text("postmaster a@b.example\n")).await;
     assert_eq!(reply.outcome(), Outcome::Unreachable);
@@ -197,7 +197,7 @@ async fn a_member_that_is_away_holds_it_up_unless_it_is_skipped() {
 }
 
 #[tokio::test]
-async fn whoever_was_quicker_wins() {
+async fn a_concurrent_push_that_commits_first_wins() {
     let mut nodes = Nodes::start(&[1, 2, 3]).await;
     *nodes.board.overtaken.lock() = true;
     let reply = nodes.push(text("postmaster a@b.example\n")).await;
@@ -206,7 +206,7 @@ async fn whoever_was_quicker_wins() {
 }
 
 #[tokio::test]
-async fn a_push_whose_answer_is_lost_is_made_once() {
+async fn a_push_whose_reply_is_lost_is_applied_once() {
     let mut nodes = Nodes::start(&[1, 2, 3]).await;
     for (version, made) in [(1, false), (2, true)] {
         *nodes.board.lost.lock() = Some(made);
@@ -217,10 +217,10 @@ async fn a_push_whose_answer_is_lost_is_made_once() {
 }
 
 #[tokio::test]
-async fn a_node_that_finds_something_only_then_says_so() {
+async fn a_node_that_fails_only_at_activation_reports_it() {
     let mut nodes = Nodes::start(&[1, 2, 3]).await;
     nodes.push(text("postmaster a@b.example\n")).await;
-    // A warning at the check, and in this fixture no switch.
+    // A warning passes the check, but makes this fixture refuse the activation.
     *nodes.runtimes[2].verified.lock() = vec![diagnostic(Severity::Warning)];
     let reply = nodes.push(text("postmaster c@d.example\n")).await;
     assert_eq!((reply.outcome(), reply.version), (Outcome::Pushed, 2));
@@ -231,7 +231,7 @@ async fn a_node_that_finds_something_only_then_says_so() {
 }
 
 #[tokio::test]
-async fn what_is_included_is_asked_for_first() {
+async fn missing_includes_are_requested_first() {
     let mut nodes = Nodes::start(&[1, 2, 3]).await;
     let main = ("c.conf", "include isp.conf\ninclude d/*.conf\n");
     let mut request = text("");
@@ -254,7 +254,7 @@ async fn what_is_included_is_asked_for_first() {
 }
 
 #[tokio::test]
-async fn old_versions_are_shown_compared_and_made_active_again() {
+async fn old_versions_can_be_shown_compared_and_rolled_back_to() {
     let mut nodes = Nodes::start(&[1, 2, 3]).await;
     let user = |password: &str| text(&format!("<smtp-user a>\npassword {password}\n</smtp-user>"));
     nodes.push(user("one")).await;

@@ -1,4 +1,5 @@
-//! The service as a client sees it: over a Unix socket, with doubles behind the ports.
+//! Tests of the admin service through a gRPC client on a Unix socket, with test doubles behind the
+//! ports.
 
 mod fan_out;
 
@@ -49,7 +50,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// A service with `messages` messages, each with three recipients.
+    /// Starts a service with `messages` messages, each with three recipients.
     async fn start(messages: u64) -> Self {
         Self::start_node(1, messages).await
     }
@@ -111,7 +112,7 @@ impl Fixture {
         self.delivery.activity.lock().insert(queue.parse().unwrap(), activity);
     }
 
-    /// Names of the queues shown, and their total.
+    /// Returns the names of the queues shown, and the total number of matches.
     async fn queues(&mut self, request: proto::QueuesRequest) -> (Vec<String>, u64) {
         use proto::queue_item::Item;
         let items = all(self.client.queues(request).await.unwrap().into_inner()).await;
@@ -122,7 +123,7 @@ impl Fixture {
                 Item::End(end) => return (names, end.total),
             }
         }
-        panic!("no end");
+        panic!("the stream ended without its final item");
     }
 
     async fn list(
@@ -136,10 +137,10 @@ impl Fixture {
             match item.item.unwrap() {
                 Item::Row(row) => rows.push(row),
                 Item::Done(done) => return (rows, done),
-                Item::Examined(_) => panic!("nobody asked for itself alone"),
+                Item::Examined(_) => panic!("progress items are sent only for local calls"),
             }
         }
-        panic!("no end");
+        panic!("the stream ended without its final item");
     }
 }
 
@@ -156,7 +157,7 @@ fn of_queue(queue: &str) -> Option<proto::Filter> {
 }
 
 #[tokio::test]
-async fn status_joins_all_owners() {
+async fn status_combines_the_values_of_all_ports() {
     let mut node = Fixture::start(2).await;
     *node.ingress.tally.lock() = Tally { recipients: 6, messages: 2, bytes: 4096 };
     node.monitor.sample(clock::monotonic(), *node.ingress.tally.lock(), Tally::default());
@@ -179,7 +180,7 @@ async fn status_joins_all_owners() {
 }
 
 #[tokio::test]
-async fn a_queue_that_only_discards_is_counted_apart() {
+async fn a_discard_queue_is_counted_separately_from_smtp_queues() {
     let mut node = Fixture::start(1).await;
     let text = "<domain yahoo.com>\n type discard\n</domain>\n";
     *node.runtime.config.lock() = Arc::new(Config::from_text(text).unwrap());
@@ -189,7 +190,7 @@ async fn a_queue_that_only_discards_is_counted_apart() {
 }
 
 #[tokio::test]
-async fn queues_are_filtered_sorted_and_cut() {
+async fn queues_are_filtered_sorted_and_truncated() {
     let mut node = Fixture::start(2).await;
     let error = Some((Timestamp(5), "421 busy".to_owned()));
     node.activity("gmail.com", Activity { connections: 2, ..Activity::default() });
@@ -245,7 +246,7 @@ async fn queues_are_filtered_sorted_and_cut() {
 }
 
 #[tokio::test]
-async fn a_queue_whose_recipients_were_put_off_says_until_when() {
+async fn a_queue_with_deferred_recipients_reports_when_they_are_due() {
     let mut node = Fixture::start(1).await;
     let later = Timestamp(Timestamp::now().0 + 600_000);
     for (next_due, expected) in [
@@ -281,7 +282,7 @@ async fn a_queue_whose_recipients_are_held_waits_for_an_operator() {
 }
 
 #[tokio::test]
-async fn events_of_a_queue_are_chosen_by_kind() {
+async fn events_of_a_queue_are_filtered_by_kind() {
     let mut node = Fixture::start(1).await;
     let event = |kind, text: &str| Event { kind, at: Timestamp(1), text: text.into() };
     let events = vec![
@@ -329,7 +330,7 @@ async fn domains_virtual_mtas_and_jobs_are_sums_of_queues() {
 }
 
 #[tokio::test]
-async fn list_goes_over_all_pages_and_stops_at_the_most() {
+async fn list_scans_all_pages_and_stops_at_max_items() {
     let mut node = Fixture::start(200).await;
     let request = |max_items| proto::ListRequest {
         filter: of_queue("yahoo.com/vm1"),
@@ -368,7 +369,7 @@ async fn recipients_are_held_released_and_scheduled() {
 }
 
 #[tokio::test]
-async fn recipients_are_rerouted_but_for_those_who_are_there_or_being_sent() {
+async fn reroute_skips_recipients_in_flight_or_already_on_the_target() {
     let mut node = Fixture::start(100).await;
     let vmtas = "<virtual-mta vm1>\n</virtual-mta>\n<virtual-mta vm2>\n</virtual-mta>\n\
                  <virtual-mta-pool both>\n virtual-mta vm1\n virtual-mta vm2\n\
@@ -380,7 +381,7 @@ async fn recipients_are_rerouted_but_for_those_who_are_there_or_being_sent() {
         vmta: to.into(),
         max_items: 0,
     };
-    // Of three recipients of each message one has vm1 already. The first message is being sent.
+    // One of each message's three recipients already uses vm1. The first message is in flight.
     let (rows, done) = node.list(request("*/*", "vm1")).await;
     assert_eq!((rows.len(), done.recipients, done.in_work), (0, 198, 2));
     let (_, done) = node.list(request("yahoo.com/vm1", "both")).await;
@@ -398,7 +399,7 @@ async fn recipients_are_rerouted_but_for_those_who_are_there_or_being_sent() {
 }
 
 #[tokio::test]
-async fn sources_are_looked_up_in_a_few_blocklists_at_a_time() {
+async fn check_sources_limits_the_number_of_blocklists() {
     let mut node = Fixture::start(0).await;
     let request = |blocklists| proto::CheckSourcesRequest { vmta: String::new(), blocklists };
     let lists = |count| vec!["list.example".to_owned(); count];
@@ -410,7 +411,7 @@ async fn sources_are_looked_up_in_a_few_blocklists_at_a_time() {
 }
 
 #[tokio::test]
-async fn a_node_of_no_cluster_may_end_its_drain() {
+async fn a_standalone_node_can_be_undrained() {
     let mut node = Fixture::start(0).await;
     let standing = proto::MemberStanding::MemberActive.into();
     let request = |node| proto::SetStandingRequest { node, standing, yes: false };
@@ -422,7 +423,7 @@ async fn a_node_of_no_cluster_may_end_its_drain() {
 }
 
 #[tokio::test]
-async fn deletion_is_accounted_unless_told_otherwise() {
+async fn deletion_writes_accounting_rows_unless_disabled() {
     let mut node = Fixture::start(150).await;
     let request = proto::DeleteRequest { filter: of_queue("yahoo.com/*"), no_accounting: false };
     let progress = all(node.client.delete(request).await.unwrap().into_inner()).await;
@@ -444,7 +445,7 @@ async fn deletion_is_accounted_unless_told_otherwise() {
 }
 
 #[tokio::test]
-async fn entries_of_a_deletion_are_of_bounded_size() {
+async fn log_entries_of_a_deletion_are_bounded_in_size() {
     let mut node = Fixture::start(400).await;
     let request = proto::DeleteRequest { filter: of_queue("*/*"), no_accounting: true };
     all(node.client.delete(request).await.unwrap().into_inner()).await;
@@ -452,7 +453,7 @@ async fn entries_of_a_deletion_are_of_bounded_size() {
     let sizes = operations.iter().map(|operation| match operation {
         convoy_state::model::Operation::Delete { targets } => targets.len(),
         convoy_state::model::Operation::Schedule { .. }
-        | convoy_state::model::Operation::Hold { .. } => panic!("not asked for"),
+        | convoy_state::model::Operation::Hold { .. } => panic!("unexpected operation"),
     });
     let sizes: Vec<usize> = sizes.collect();
     assert_eq!(sizes.iter().sum::<usize>(), 1200);
@@ -460,7 +461,7 @@ async fn entries_of_a_deletion_are_of_bounded_size() {
 }
 
 #[tokio::test]
-async fn rows_are_not_made_where_nobody_wants_them() {
+async fn deletion_writes_no_rows_for_queues_that_disable_them() {
     let mut node = Fixture::start(1).await;
     let text = format!("{CONFIG}<domain gmail.com>\n disable-acct-records b\n</domain>\n");
     *node.runtime.config.lock() = Arc::new(Config::from_text(&text).unwrap());
@@ -472,7 +473,7 @@ async fn rows_are_not_made_where_nobody_wants_them() {
 }
 
 #[tokio::test]
-async fn rows_of_deletions_have_the_headers_that_files_want() {
+async fn deletion_rows_have_the_configured_headers() {
     let mut node = Fixture::start(1).await;
     let text = CONFIG.replace("records b", "records b\n record-fields b *, header_X-Campaign");
     *node.runtime.config.lock() = Arc::new(Config::from_text(&text).unwrap());
@@ -573,7 +574,7 @@ async fn source_addresses_are_disabled_shown_and_enabled() {
 }
 
 #[tokio::test]
-async fn pausing_at_the_same_time_loses_nothing() {
+async fn concurrent_pauses_are_all_recorded() {
     let node = Fixture::start(0).await;
     let pauses = (0..20).map(|n| {
         let mut client = node.client.clone();
@@ -587,14 +588,14 @@ async fn pausing_at_the_same_time_loses_nothing() {
 }
 
 #[tokio::test]
-async fn schedule_spares_recipients_that_were_answered_themselves() {
+async fn schedule_skips_individually_deferred_recipients() {
     let mut node = Fixture::start(0).await;
     let later = Timestamp::now() + Duration::from_secs(3600);
     let mut message = stored(1, 1000);
     for waiting in &mut message.waiting {
         waiting.due = later;
     }
-    // The recipient in yahoo.com/vm1 was deferred by a reply of its own.
+    // The recipient in yahoo.com/vm1 was deferred individually.
     message.waiting[2].attempts = 1;
     node.store.insert(message);
     let request =
@@ -607,7 +608,7 @@ async fn schedule_spares_recipients_that_were_answered_themselves() {
 }
 
 #[tokio::test]
-async fn a_message_says_what_it_waits_for() {
+async fn a_message_reports_what_each_recipient_waits_for() {
     let mut node = Fixture::start(0).await;
     let mut message = stored(1, 1000);
     let id = message.envelope.id.to_string();
@@ -634,7 +635,7 @@ async fn a_message_says_what_it_waits_for() {
     assert!(finished.finished);
     assert_eq!((paused.attempts, paused.last_reply.as_str()), (3, "452 4.2.2 full"));
     assert!(paused.waiting_for.contains("resume queue '*/vm1'"), "{paused:?}");
-    assert_eq!(reply.outcomes[0].diag, "smtp;421 busy", "earlier attempts are not told");
+    assert_eq!(reply.outcomes[0].diag, "smtp;421 busy", "earlier attempts are missing");
 
     for (id, code) in
         [("nonsense", Code::InvalidArgument), ("01K4Z3X5J8Q6W2E9R7T0YBVCNM", Code::NotFound)]
@@ -665,13 +666,13 @@ async fn a_trace_ends_with_its_connection() {
 }
 
 #[tokio::test]
-async fn a_trace_stops_when_its_reader_leaves() {
+async fn a_trace_stops_when_the_client_disconnects() {
     let mut node = Fixture::start(1).await;
     let (lines, waiting) = mpsc::channel(1);
     *node.delivery.trace.lock() = Some(waiting);
     let request = proto::TraceRequest { queue: "gmail.com".into(), ..Default::default() };
     drop(node.client.trace(request).await.unwrap());
-    // Delivery sees that nobody listens.
+    // Delivery notices that the receiver was dropped.
     tokio::time::timeout(Duration::from_secs(20), lines.closed()).await.unwrap();
 }
 
@@ -682,7 +683,7 @@ async fn steps(node: &mut Fixture, domain: &str, connect: bool) -> Vec<(proto::S
 }
 
 #[tokio::test]
-async fn resolution_is_told_step_by_step() {
+async fn resolve_reports_each_step() {
     let mut node = Fixture::start(0).await;
     use proto::StepKind::{Fact, Problem};
     let expected = [
@@ -706,7 +707,7 @@ async fn resolution_is_told_step_by_step() {
 }
 
 #[tokio::test]
-async fn a_queue_whose_recipients_wait_for_another_attempt_says_until_when() {
+async fn a_queue_waiting_for_a_retry_reports_its_time() {
     let mut node = Fixture::start(1).await;
     let later = Timestamp::now() + Duration::from_secs(600);
     node.activity("gmail.com", Activity { next_due: Some(later), ..Activity::default() });
@@ -719,7 +720,7 @@ async fn a_queue_whose_recipients_wait_for_another_attempt_says_until_when() {
 }
 
 #[tokio::test]
-async fn no_mail_server_is_asked_where_none_gets_the_mail() {
+async fn resolve_probes_no_host_for_non_smtp_delivery() {
     let mut node = Fixture::start(0).await;
     let text = "<domain post.example>\n type http-delivery\n\
                 http-delivery-url http://127.0.0.1:8000/in?key=1\n</domain>\n\
@@ -736,7 +737,7 @@ async fn no_mail_server_is_asked_where_none_gets_the_mail() {
 }
 
 #[tokio::test]
-async fn hosts_are_visited_as_mail_would_find_them() {
+async fn resolve_probes_hosts_as_a_delivery_would() {
     let mut node = Fixture::start(0).await;
     let text = "<domain routed.example>\n smtp-hosts [127.0.0.1]:2525\n</domain>\n";
     *node.runtime.config.lock() = Arc::new(Config::from_text(text).unwrap());
@@ -759,7 +760,7 @@ async fn hosts_are_visited_as_mail_would_find_them() {
 }
 
 #[tokio::test]
-async fn configuration_errors_come_back_with_their_place() {
+async fn configuration_errors_are_returned_with_their_location() {
     let mut node = Fixture::start(0).await;
     let reply = node.client.reload(proto::ReloadRequest {}).await.unwrap().into_inner();
     assert!(reply.applied);
@@ -792,7 +793,7 @@ async fn settings_never_show_a_password() {
     let request = proto::SettingsRequest { domain: "X.com".into(), vmta: String::new() };
     let reply = node.client.settings(request).await.unwrap().into_inner();
     assert_eq!(reply.queue[0].value, "********");
-    assert_eq!(reply.queue[2].value, "\"\"", "one that is not set is seen not to be");
+    assert_eq!(reply.queue[2].value, "\"\"", "an unset password is shown as empty");
     assert_eq!(
         (reply.queue[1].name.as_str(), reply.queue[1].value.as_str()),
         ("max-smtp-out", "20")
@@ -803,7 +804,7 @@ async fn settings_never_show_a_password() {
 }
 
 #[tokio::test]
-async fn questions_about_a_domain_are_answered_for_the_queue_that_has_its_mail() {
+async fn calls_about_a_domain_use_its_shared_queue() {
     let mut node = Fixture::start(0).await;
     let vmta = || "vm1".to_owned();
     let request = proto::SettingsRequest { domain: "Firm.example".into(), vmta: vmta() };
@@ -820,19 +821,19 @@ async fn questions_about_a_domain_are_answered_for_the_queue_that_has_its_mail()
     let request = proto::TraceRequest { queue: "firm.example/vm1".into(), ..Default::default() };
     let traced = node.client.trace(request).await.unwrap().into_inner();
     drop(lines);
-    let said = "firm.example has its mail in the queue big.rollup/vm1";
+    let said = "mail for firm.example is in the queue big.rollup/vm1";
     assert_eq!(all(traced).await[0].text, said);
     assert_eq!(node.delivery.woken.lock()[0].to_string(), "big.rollup/vm1");
 
     let text = "<domain big.rollup>\n smtp-hosts [127.0.0.1]:2525\n</domain>\n";
     *node.runtime.config.lock() = Arc::new(Config::from_text(text).unwrap());
     let got = steps(&mut node, "firm.example", true).await;
-    assert!(got[0].1.starts_with("firm.example has its mail in the queue big.rollup/"), "{got:?}");
+    assert!(got[0].1.starts_with("mail for firm.example is in the queue big.rollup/"), "{got:?}");
     assert_eq!(node.delivery.visits.lock()[0].queue.domain, "big.rollup");
 }
 
 #[tokio::test]
-async fn upkeep_is_passed_on_and_refusals_come_back() {
+async fn control_commands_are_delegated_and_errors_are_returned() {
     let mut node = Fixture::start(0).await;
     let rotate = |file: &str| proto::RotateAcctRequest { file: file.into() };
     assert_eq!(node.client.rotate_acct(rotate("")).await.unwrap().into_inner().rotated, 2);
@@ -849,7 +850,7 @@ async fn upkeep_is_passed_on_and_refusals_come_back() {
 }
 
 #[tokio::test]
-async fn a_domain_is_forgotten_with_its_exchangers_and_nothing_else() {
+async fn clearing_a_domain_removes_only_its_own_and_its_mx_dns_entries() {
     let mut node = Fixture::start(0).await;
     let domain = "Yahoo.com.".to_owned();
     node.client.clear_dns_cache(proto::ClearDnsCacheRequest { domain }).await.unwrap();
@@ -881,7 +882,7 @@ async fn a_client_of_a_newer_protocol_is_refused() {
 }
 
 #[tokio::test]
-async fn nodes_and_operators_are_let_in_for_a_limited_time() {
+async fn tokens_and_credentials_are_issued_with_a_limited_lifetime() {
     let mut fixture = Fixture::start(0).await;
     let client = &mut fixture.client;
     let init = proto::ClusterInitRequest { address: String::new() };
@@ -941,7 +942,7 @@ async fn limits_of_matching_queues_are_shown() {
 }
 
 #[tokio::test]
-async fn a_limit_is_called_by_the_directive_that_is_in_force() {
+async fn a_limit_is_named_after_the_directive_of_the_current_mode() {
     use proto::QueueMode::{Backoff, Normal};
     let mut node = Fixture::start(1).await;
     let text = "<domain yahoo.com>\n backoff-max-smtp-out 2\n</domain>\n";
@@ -961,7 +962,7 @@ async fn a_limit_is_called_by_the_directive_that_is_in_force() {
         let rows = node.client.limits(request).await.unwrap().into_inner().rows;
         let mut names: Vec<_> = rows.iter().map(|row| (&*row.queue, &*row.name)).collect();
         names.sort_unstable();
-        // All queues of a virtual MTA together have no mode.
+        // A limit on a whole virtual MTA has no mode.
         assert_eq!(names, [("*/vm1", "max-smtp-out"), ("yahoo.com/vm1", name)]);
         let request = proto::QueuesRequest { pattern, ..proto::QueuesRequest::default() };
         let items = all(node.client.queues(request).await.unwrap().into_inner()).await;
@@ -971,7 +972,7 @@ async fn a_limit_is_called_by_the_directive_that_is_in_force() {
 }
 
 #[tokio::test]
-async fn certificates_are_shown_with_what_was_refused() {
+async fn certificates_are_shown_with_the_last_reload_error() {
     let mut node = Fixture::start(0).await;
     let shown = node.client.cert_show(proto::CertShowRequest {}).await.unwrap().into_inner();
     let own = &shown.nodes[0];

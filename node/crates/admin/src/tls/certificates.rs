@@ -1,4 +1,4 @@
-//! `cert show` and `cert reload`: certificates in use, on this node and on all.
+//! The `cert show` and `cert reload` calls, for this node or the whole cluster.
 
 use convoy_base::clock::Timestamp;
 use convoy_proto::admin as proto;
@@ -7,28 +7,28 @@ use futures_util::future::BoxFuture;
 use crate::Ports;
 use crate::rpc::fan_out::{self, Scope};
 
-/// Certificates as they are used on a node.
+/// The certificates in use on a node.
 #[derive(Clone, Debug, Default)]
 pub struct CertificateFacts {
-    /// One entry for each that is different.
+    /// One entry for each distinct certificate.
     pub certificates: Vec<proto::Certificate>,
-    /// When the files were last taken to use.
+    /// When the files were last loaded.
     pub loaded_at: Timestamp,
-    /// When files that changed since were refused, and why.
+    /// The time and the reason, if files that changed since then were rejected.
     pub refused: Option<(Timestamp, String)>,
 }
 
-/// The node's certificates.
+/// Access to the node's certificates.
 pub trait CertificatePort: Send + Sync + 'static {
-    /// Those in use.
+    /// Returns the certificates in use.
     fn certificates(&self) -> CertificateFacts;
 
-    /// Reads all files again and takes them to use: all of them, or none with the reason. Gives
-    /// warnings.
+    /// Reloads all certificate files atomically. Returns the warnings, or the reason why none of
+    /// the files was applied.
     fn reload(&self) -> BoxFuture<'_, Result<Vec<String>, String>>;
 }
 
-/// Certificates in use on the nodes that are meant.
+/// Lists the certificates in use on the nodes in `scope`.
 pub(crate) async fn show(ports: &Ports, scope: Scope) -> proto::CertShowReply {
     let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
         Ok(peer.cert_show(proto::CertShowRequest {}).await?.into_inner())
@@ -55,7 +55,7 @@ fn node(ports: &Ports) -> proto::CertNode {
     }
 }
 
-/// Reads the files again on the nodes that are meant.
+/// Reloads the certificate files on the nodes in `scope`.
 pub(crate) async fn reload(ports: &Ports, scope: Scope) -> proto::CertReloadReply {
     let own = async {
         let node = ports.runtime.figures().node.0;

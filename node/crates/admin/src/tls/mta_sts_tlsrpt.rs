@@ -1,4 +1,4 @@
-//! MTA-STS policies and TLS reports, for `mtactl sts` and `mtactl tlsrpt`.
+//! The calls behind `mtactl sts` and `mtactl tlsrpt`: cached MTA-STS policies and TLS reports.
 
 use std::collections::HashMap;
 
@@ -11,12 +11,12 @@ use tonic::Status;
 use crate::rpc::reply::{not_recorded, refused};
 use crate::service::Ports;
 
-/// Rows of one reply.
+/// Maximum number of rows in a reply.
 const ROWS: usize = 1000;
-/// Rows that are read at a time.
+/// Number of rows read from the store at a time.
 const PAGE: usize = 250;
 
-/// The policies that are kept.
+/// Lists the cached MTA-STS policies.
 pub(crate) fn policies(
     ports: &Ports,
     request: &proto::StsPoliciesRequest,
@@ -38,17 +38,17 @@ fn policy(kept: &StsPolicy) -> proto::StsPolicy {
     }
 }
 
-/// A domain as it is kept.
+/// Normalizes a domain to its stored form: lower-case ASCII without a trailing dot.
 pub(crate) fn domain(text: &str) -> Result<String, Status> {
     let ascii = idna::domain_to_ascii(text).unwrap_or_default();
     let name = ascii.trim_end_matches('.');
     if name.is_empty() || name.contains('*') {
-        return Err(refused(format!("`{text}` is no domain")));
+        return Err(refused(format!("`{text}` is not a valid domain")));
     }
     Ok(name.to_owned())
 }
 
-/// Fetches a policy now.
+/// Fetches a domain's MTA-STS policy now.
 pub(crate) async fn refresh(
     ports: &Ports,
     request: proto::StsRefreshRequest,
@@ -57,7 +57,7 @@ pub(crate) async fn refresh(
     Ok(proto::StsRefreshReply { policy: fetched.as_ref().map(policy) })
 }
 
-/// Forgets policies.
+/// Removes the cached policy of one domain, or all policies.
 pub(crate) async fn forget(
     ports: &Ports,
     request: proto::StsForgetRequest,
@@ -69,16 +69,16 @@ pub(crate) async fn forget(
     let change = Change::forget_sts_policies(&meant);
     match ports.meta.change(change).await.map_err(not_recorded)? {
         Changed::Number(forgotten) => {
-            tracing::info!("MTA-STS policy of {meant} forgotten by administrator");
+            tracing::info!("MTA-STS policy of {meant} removed from the cache by administrator");
             Ok(proto::StsForgetReply { forgotten })
         }
         Changed::Done | Changed::Refused => {
-            Err(Status::unavailable("the policies were not forgotten; try again"))
+            Err(Status::unavailable("the policies were not removed; try again"))
         }
     }
 }
 
-/// What was counted, and what became of reports.
+/// Lists the daily TLS session counts and the status of their reports.
 pub(crate) async fn reports(
     ports: &Ports,
     request: proto::TlsReportsRequest,
@@ -138,7 +138,7 @@ fn day(row: &TlsDay) -> proto::TlsReportDay {
     }
 }
 
-/// A report as it would be sent now.
+/// Builds a domain's TLS report as it would be sent now.
 pub(crate) async fn preview(
     ports: &Ports,
     request: proto::TlsReportPreviewRequest,
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn domains_are_kept_in_one_form() {
+    fn domains_are_normalized() {
         assert_eq!(domain("Bücher.example.").unwrap(), "xn--bcher-kva.example");
         assert_eq!(domain("EXAMPLE.com").unwrap(), "example.com");
         assert!(domain("").is_err() && domain("*").is_err() && domain("*.a").is_err());

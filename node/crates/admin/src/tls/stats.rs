@@ -1,5 +1,5 @@
-//! `show tls`, `tls broken` and `tls forget`: what happened with TLS towards other servers, and
-//! whose TLS is remembered as broken, over all nodes that are meant.
+//! The `show tls`, `tls broken` and `tls forget` calls: recent outbound TLS statistics and the
+//! hosts recorded as having broken TLS, over the nodes in scope.
 
 use std::cmp::Reverse;
 
@@ -14,10 +14,10 @@ use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::not_recorded;
 use crate::service::Ports;
 
-/// The longest name or address.
+/// Maximum length of a host name or address.
 const WORD_MOST: usize = 255;
 
-/// `show tls`.
+/// Handles `show tls`.
 pub(crate) async fn lately(
     ports: &Ports,
     scope: Scope,
@@ -44,7 +44,7 @@ fn here(ports: &Ports, pattern: &str) -> TlsLately {
     let mut lately = ports.delivery.tls();
     if !pattern.is_empty() {
         lately.domains.retain(|domain, _| matches(pattern, domain));
-        // Which domains are in the sum of the others, nobody knows.
+        // The `others` total cannot be filtered, because its domains are not recorded.
         lately.others = TlsTally::default();
     }
     lately
@@ -123,7 +123,7 @@ fn tally(row: proto::TlsTally) -> TlsTally {
     }
 }
 
-/// `tls broken`.
+/// Handles `tls broken`.
 pub(crate) async fn broken(ports: &Ports, scope: Scope) -> proto::BrokenTlsReply {
     let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
         Ok(peer.broken_tls(proto::BrokenTlsRequest {}).await?.into_inner())
@@ -152,8 +152,8 @@ fn host_row(host: &BrokenHost, only_node: u64) -> proto::BrokenTlsHost {
     }
 }
 
-/// `tls forget`: every node forgets what it alone knows, then the cluster what all know, so that
-/// nothing comes back that was on its way.
+/// Handles `tls forget`. Every node first clears its local records, and only then are the shared
+/// ones cleared, so that a record that was being replicated cannot reappear.
 pub(crate) async fn forget(
     ports: &Ports,
     scope: Scope,
@@ -161,7 +161,7 @@ pub(crate) async fn forget(
 ) -> Result<proto::ForgetBrokenTlsReply, Status> {
     let host = request.host;
     if host.is_empty() || host.len() > WORD_MOST {
-        return Err(Status::invalid_argument("say which: tls forget HOST, ADDRESS or '*'"));
+        return Err(Status::invalid_argument("a host is required: tls forget HOST, ADDRESS or '*'"));
     }
     let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| {
         let request = proto::ForgetBrokenTlsRequest { host: host.clone() };
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn the_busiest_domains_are_shown_and_nothing_is_lost_from_the_total() {
+    fn the_busiest_domains_are_shown_and_the_total_includes_the_rest() {
         let reply = answer(lately(&[("a", 1, 1), ("b", 5, 0), ("c", 0, 4)]), 2, Vec::new());
         let names: Vec<_> = reply.domains.iter().map(|row| row.domain.as_str()).collect();
         assert_eq!(names, ["b", "c"]);
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn tallies_travel_between_nodes() {
+    fn tls_counters_round_trip_through_protobuf() {
         let mut one = TlsTally { encrypted: 3, resumed: 1, failed: 2, ..TlsTally::default() };
         one.protocols.add("TLSv1.3", 3);
         one.clear_reasons.add("not offered", 4);

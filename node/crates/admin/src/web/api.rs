@@ -1,7 +1,8 @@
-//! Answers for programs: the trees of `mtactl --json`, written as PowerMTA's monitor writes them.
+//! The web monitor's XML and JSON API: the data of `mtactl --json`, in the layout of PowerMTA's
+//! monitor.
 //!
-//! In JSON a list has its name in the plural and says what all of its rows come to. In XML there is
-//! nothing beside the rows, which programs take to be all that there is.
+//! In JSON, a list has a plural name and comes with totals over all rows. In XML, the rows have no
+//! sibling elements, because clients treat every child as a row.
 
 use convoy_proto::admin::ListEnd;
 use convoy_proto::{tree, xml};
@@ -11,11 +12,11 @@ use super::data::Found;
 use super::request::Form;
 use crate::queues::show::Listed;
 
-/// A list with its names.
+/// A list with the key names that it is written under.
 struct List<'a> {
-    /// One row, and several.
+    /// The singular and plural key of the rows.
     names: (&'static str, &'static str),
-    /// How many there are.
+    /// The key of the total number of rows.
     count: &'static str,
     data: Value,
     end: &'a ListEnd,
@@ -34,7 +35,7 @@ impl<'a> List<'a> {
     }
 }
 
-/// The answer. None for what only people read.
+/// Renders the API response. Returns `None` for pages that exist only as HTML.
 pub(super) fn answer(found: &Found, form: Form, encrypted: bool) -> Option<String> {
     let list = match found {
         Found::Status(reply) => {
@@ -84,7 +85,7 @@ fn rows(list: &List<'_>) -> String {
     xml::answer(&counts, &json!({one: list.data[one], "missing": list.data["missing"]}))
 }
 
-/// What became of a command.
+/// Renders the response to a successful command.
 pub(super) fn told(form: Form, message: &str) -> String {
     match form {
         Form::Xml => xml::answer(&[], &json!({ "message": message })),
@@ -94,7 +95,7 @@ pub(super) fn told(form: Form, message: &str) -> String {
     }
 }
 
-/// Why there is no answer.
+/// Renders an error response.
 pub(super) fn failure(form: Form, message: &str) -> String {
     match form {
         Form::Xml => xml::failure(message),
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_named_as_programs_expect_them() {
+    fn lists_have_the_keys_that_powermta_clients_expect() {
         let row = QueueRow {
             name: "a.example/<v>&".into(),
             recipients: 7,
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_is_that_of_mtactl() {
+    fn the_status_matches_that_of_mtactl() {
         let reply = StatusReply { host_name: "mx.example".into(), ..StatusReply::default() };
         let found = Found::Status(Box::new(reply.clone()));
         let mut tree = json(&found)["data"].clone();

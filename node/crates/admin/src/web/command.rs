@@ -1,5 +1,5 @@
-//! Commands that the monitor takes, in the words of `mtactl` and PowerMTA: those about queues and jobs.
-//! They are carried out by what `mtactl` calls, on all nodes.
+//! The web monitor's commands on queues and jobs, in the syntax of `mtactl` and PowerMTA. They run
+//! through the same code as `mtactl`'s calls, on all nodes.
 
 use std::sync::Arc;
 
@@ -12,30 +12,32 @@ use crate::queues::{pause, recipients};
 use crate::rpc::fan_out::Scope;
 use crate::service::Ports;
 
-/// Who may give them: what [`crate::admin::access`] asks for by the same calls.
+/// The role required for commands, which is what [`crate::admin::access`] requires for the same
+/// calls.
 pub(super) const NEEDED: Role = Role::Operator;
-/// Longest command in bytes. Names of queues and jobs have 512 at most.
+/// Maximum length of a command in bytes. Queue and job names have at most 512.
 const LONGEST: usize = 600;
 
-/// What is to be done, with the queues or the job that it is about.
+/// A command, with the queue pattern or job id that it applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Command {
     PauseQueue(String),
     ResumeQueue(String),
     PauseJob(String),
     ResumeJob(String),
-    /// Tries queues that wait for their servers, and recipients that were not tried yet.
+    /// Retries queues that are waiting for their servers, and recipients that have not been tried
+    /// yet.
     Schedule(String),
-    /// The same with recipients that servers have deferred.
+    /// Like `Schedule`, but also retries recipients that were deferred individually.
     ScheduleAll(String),
     DeleteQueue(String),
     DeleteJob(String),
 }
 
-/// How a command begins, and what it is.
+/// A command's prefix and its constructor.
 type Words = (&'static str, fn(String) -> Command);
 
-/// The first that fits counts.
+/// The command prefixes. The first match wins.
 const WORDS: [Words; 8] = [
     ("pause queue ", Command::PauseQueue),
     ("resume queue ", Command::ResumeQueue),
@@ -48,8 +50,7 @@ const WORDS: [Words; 8] = [
 ];
 
 impl Command {
-    /// Reads a command. None for all that there is not, and for what could not stand in one line of the
-    /// log.
+    /// Parses a command. Returns `None` if it is unknown, or is not safe to log on one line.
     pub(super) fn read(text: &str) -> Option<Self> {
         if text.len() > LONGEST || text.contains(char::is_control) {
             return None;
@@ -60,7 +61,7 @@ impl Command {
         })
     }
 
-    /// Does it, and gives what there is to say.
+    /// Runs the command and returns the message for the client.
     pub(super) async fn run(self, ports: &Arc<Ports>) -> Result<String, Status> {
         match self {
             Self::PauseQueue(queue) => {
@@ -71,7 +72,7 @@ impl Command {
                 let reply = pause::resume_queue(ports, &queue).await?;
                 Ok(match &reply.still_held_by[..] {
                     [] => "Queue(s) resumed.".to_owned(),
-                    others => format!("Still paused, by {}.", others.join(", ")),
+                    others => format!("Still paused by {}.", others.join(", ")),
                 })
             }
             Self::PauseJob(id) => {
@@ -115,7 +116,7 @@ async fn delete(ports: &Arc<Ports>, filter: proto::Filter) -> Result<String, Sta
     Ok(format!("{} recipient(s) deleted.{}", done.deleted, without(&done.missing)))
 }
 
-/// Nodes that did not take part.
+/// A sentence for each node that did not respond.
 fn without(missing: &[proto::Missing]) -> String {
     let node = |gone: &proto::Missing| format!(" n{} does not answer: {}.", gone.node, gone.reason);
     missing.iter().map(node).collect()
@@ -127,7 +128,7 @@ mod tests {
     use crate::rpc::access::role_for;
 
     #[test]
-    fn commands_are_read_or_refused() {
+    fn commands_are_parsed_or_rejected() {
         let of = |command: fn(String) -> Command, name: &str| Some(command(name.to_owned()));
         let long = format!("pause job {}", "x".repeat(LONGEST));
         for (text, expected) in [

@@ -1,9 +1,10 @@
-//! Commands as browsers and programs post them: who may give one, and what they hear.
+//! Handles commands posted by browsers and API clients: authorisation, CSRF protection and the
+//! response.
 //!
-//! A browser sends whatever another web site has it send, and comes from the address of its user.
-//! So a command needs what such a site cannot know: an API key, or the token of our pages. These
-//! could be read by a site whose name is led to this node; so for both, page and command, the node
-//! has to be called by a name of its own, or to prove that it has the name.
+//! Another web site can make a browser post from its user's address, so a command needs a secret:
+//! an API key, or the CSRF token from the monitor's pages. With DNS rebinding, such a site could
+//! read those pages. So both the page and the command require HTTPS, or a `Host` that is the node's
+//! own name or address.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,18 +23,18 @@ use super::request::{Form, parameters};
 use super::{Pages, api, key, media_type, pages, status_code};
 use crate::http::{Answer, Asked, reply};
 
-/// How long a command is waited for; it goes on in any case.
+/// How long the response waits for a command. The command keeps running after that.
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// Are commands posted there? Browsers post below `/ui`.
+/// Whether `path` accepts commands. Browsers post to the one below `/ui`.
 pub(super) fn takes(path: &str) -> bool {
     ["/command", "/ui/command"].contains(&path)
 }
 
-/// What is told, and with which status.
+/// The HTTP status and the message for the client.
 type Told = (StatusCode, String);
 
-/// A form that was sent.
+/// A submitted command form.
 #[derive(Debug, PartialEq, Eq)]
 struct Posted {
     command: String,
@@ -49,7 +50,7 @@ impl Posted {
             match name.as_str() {
                 "command" => posted.command = value,
                 "CSRFToken" => posted.token = value,
-                // As text or not, it is the same.
+                // `xml` and `xml-text` give the same response.
                 "format" if form == Form::Json && value.starts_with("xml") => {
                     posted.form = Form::Xml;
                 }
@@ -61,8 +62,8 @@ impl Posted {
 }
 
 impl Pages {
-    /// The token for a page; empty for one that another web site may read. It could post it to our
-    /// address.
+    /// The CSRF token for a page. It is empty if another web site might read the page through DNS
+    /// rebinding, and then post the token to this node's address.
     pub(super) fn token_for(&self, asked: &Asked, server: &Server) -> Arc<str> {
         match is_meant(asked, &server.host_name) {
             true => Arc::clone(&self.token),
@@ -70,7 +71,7 @@ impl Pages {
         }
     }
 
-    /// Takes a command from a client who may read.
+    /// Handles a command from a client that has at least read access.
     pub(super) async fn take(&self, asked: &Asked, role: Role, server: &Server) -> Answer {
         let content = String::from_utf8_lossy(asked.content.as_deref().unwrap_or_default());
         let posted = Posted::read(asked.uri.path(), &content);
@@ -78,7 +79,7 @@ impl Pages {
             Ok(command) => {
                 let by_key = server.web.access.knows(key(asked));
                 let how = if by_key { " with an API key" } else { "" };
-                info!("web monitor: command of {}{how}: {}", asked.client, posted.command);
+                info!("web monitor: command from {}{how}: {}", asked.client, posted.command);
                 self.carry_out(command, posted.command.clone()).await
             }
             Err(refusal) => refusal,
@@ -91,7 +92,7 @@ impl Pages {
         reply(status, media_type(posted.form), text)
     }
 
-    /// The command, if it may be given.
+    /// Checks the client's role and the CSRF protection, and parses the command.
     fn judge(
         &self,
         asked: &Asked,
@@ -100,7 +101,7 @@ impl Pages {
         server: &Server,
     ) -> Result<Command, Told> {
         if asked.content.is_none() {
-            return Err((StatusCode::BAD_REQUEST, "The command did not come whole.".to_owned()));
+            return Err((StatusCode::BAD_REQUEST, "The request body is incomplete or too large.".to_owned()));
         }
         let refusal = |text: &str| Err((StatusCode::FORBIDDEN, text.to_owned()));
         if role < NEEDED {
@@ -109,13 +110,13 @@ impl Pages {
         if server.web.csrf_protection && !server.web.access.knows(key(asked)) {
             if !is_meant(asked, &server.host_name) {
                 return refusal(
-                    "Come by HTTPS, or by this node's host-name or address: another web site may \
-                     have led you here.",
+                    "Use HTTPS, or this node's host-name or address: the request may have come \
+                     from another web site.",
                 );
             }
             let (known, token) = (self.token.as_bytes(), posted.token.as_bytes());
             if verify_slices_are_equal(known, token).is_err() {
-                return refusal("Load the page of the queue anew, or send an http-api-key.");
+                return refusal("Reload the queue's page, or send an http-api-key.");
             }
         }
         Command::read(&posted.command).ok_or_else(|| {
@@ -124,10 +125,11 @@ impl Pages {
         })
     }
 
-    /// Does it whether or not the client waits. The log has the end in any case.
+    /// Runs the command in its own task, so that it finishes and its result is logged even if the
+    /// client stops waiting.
     async fn carry_out(&self, command: Command, words: String) -> Told {
         let Ok(place) = Arc::clone(&self.at_work).try_acquire_owned() else {
-            let text = "Other commands are carried out: try again later.";
+            let text = "Too many commands are running: try again later.";
             return (StatusCode::SERVICE_UNAVAILABLE, text.to_owned());
         };
         let ports = Arc::clone(&self.ports);
@@ -145,19 +147,20 @@ impl Pages {
             Ok(Ok(Err(status))) => (status_code(status.code()), status.message().to_owned()),
             Ok(Err(failed)) => {
                 error!("a command of the web monitor failed: {failed}");
-                (StatusCode::INTERNAL_SERVER_ERROR, "See the log.".to_owned())
+                (StatusCode::INTERNAL_SERVER_ERROR, "Internal error: see the log.".to_owned())
             }
-            Err(_late) => (StatusCode::OK, "It takes long, and goes on.".to_owned()),
+            Err(_late) => (StatusCode::OK, "The command is still running; its result will be in the log.".to_owned()),
         }
     }
 }
 
-/// Does the browser know that it talks to this node, and not to another web site?
+/// Whether the request is safe from DNS rebinding, because it uses HTTPS or names this node.
 fn is_meant(asked: &Asked, host_name: &str) -> bool {
     asked.encrypted || is_own_name(asked, host_name)
 }
 
-/// Is the node called by its address, or by a name that nobody else can lead here?
+/// Whether the `Host` header is an IP address, or a name that an attacker cannot point at this
+/// node.
 fn is_own_name(asked: &Asked, host_name: &str) -> bool {
     let host = asked.headers.get(HOST).and_then(|host| host.to_str().ok());
     let uri = host.and_then(|host| format!("http://{host}/").parse::<Uri>().ok());
@@ -175,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forms_are_read() {
+    fn forms_are_parsed() {
         let posted = |command: &str, token: &str, form| Posted {
             command: command.to_owned(),
             token: token.to_owned(),

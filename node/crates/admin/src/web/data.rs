@@ -1,5 +1,5 @@
-//! Asks the owners for what a page shows. Nothing is read from the store for it, and no table has
-//! more than [`MOST`] rows.
+//! Collects the data for a page. Nothing is read from the store, and no table has more than
+//! [`MAX_ROWS`] rows.
 
 use convoy_config::model::monitor::{RowOrder, WebMonitor};
 use convoy_proto::admin as proto;
@@ -13,10 +13,10 @@ use crate::rpc::fan_out::Scope;
 use crate::service::Ports;
 use crate::tls::{certificates, stats};
 
-/// Rows of a table.
+/// Maximum number of rows in a table.
 pub(super) const MOST: u32 = 1000;
 
-/// What was found.
+/// The data for one page.
 pub(super) enum Found {
     Status(Box<proto::StatusReply>),
     Queues(Listed<proto::QueueRow>),
@@ -28,7 +28,7 @@ pub(super) enum Found {
     Certificates(proto::CertShowReply),
 }
 
-/// Finds what is asked for.
+/// Collects the data for the requested page.
 pub(super) async fn find(ports: &Ports, ask: &Ask, usual: &WebMonitor) -> Result<Found, Status> {
     let scope = if ask.everywhere { Scope::Everywhere } else { Scope::Here };
     let max_items = rows(ask.most.unwrap_or(usual.max_items));
@@ -78,7 +78,7 @@ pub(super) async fn find(ports: &Ports, ask: &Ask, usual: &WebMonitor) -> Result
             let request = proto::JobsRequest { sort: sort.into(), max_items };
             Found::Jobs(show::list_jobs(ports, scope, &request).await)
         }
-        // What one node sees of a cluster says little.
+        // One node's view of the cluster says little, so always ask all nodes.
         Topic::Cluster => Found::Cluster(Box::new(members::status(ports, Scope::Everywhere).await)),
         Topic::Tls => {
             let request = proto::TlsRequest { domain: String::new(), max_items };

@@ -1,7 +1,7 @@
-//! HTML into which nothing that came from elsewhere gets but as text. Pure.
+//! An HTML builder that escapes all external input. Performs no I/O.
 //!
-//! Markup is taken as literals of this program alone; names of queues, replies of servers and
-//! whatever else is told is escaped on its way in.
+//! Markup is accepted only as string literals. Queue names, SMTP replies and all other runtime text
+//! are escaped when they are added.
 
 use std::fmt::Display;
 use std::sync::LazyLock;
@@ -13,10 +13,10 @@ use sha2::{Digest as _, Sha256};
 
 use super::request::Link;
 
-/// All that makes the pages look as they do.
+/// The style sheet of all pages.
 const STYLE: &str = include_str!("style.css");
 
-/// `Content-Security-Policy`: the one style sheet, and nothing else from anywhere.
+/// The `Content-Security-Policy`, which allows the inline style sheet and no other resource.
 pub(super) static POLICY: LazyLock<String> = LazyLock::new(|| {
     let hash = STANDARD.encode(Sha256::digest(STYLE));
     format!(
@@ -25,16 +25,16 @@ pub(super) static POLICY: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-/// What stands in a table.
+/// A table cell.
 #[derive(Clone, Debug)]
 pub(super) enum Cell {
     Text(String),
-    /// To the right.
+    /// A right-aligned number.
     Number(String),
-    /// In one line.
+    /// A time, which is not wrapped.
     Time(String),
     Link(Link, String),
-    /// A link to the right.
+    /// A right-aligned link, for a heading that sorts.
     Sort(Link, String),
 }
 
@@ -47,12 +47,12 @@ impl Cell {
         Self::Number(number.to_string())
     }
 
-    /// Nothing for 0.
+    /// A time cell, which is empty for 0.
     pub(super) fn time(at_ms: u64) -> Self {
         Self::Time(time(at_ms))
     }
 
-    /// How the style sheet calls it.
+    /// The cell's CSS `class` attribute.
     const fn class(&self) -> &'static str {
         match self {
             Self::Text(_) => "",
@@ -68,13 +68,13 @@ impl Cell {
 pub(super) struct Html(String);
 
 impl Html {
-    /// Markup of this program.
+    /// Appends trusted markup without escaping.
     pub(super) fn markup(&mut self, literal: &'static str) -> &mut Self {
         self.0.push_str(literal);
         self
     }
 
-    /// Text of any origin, also within quotes of an attribute.
+    /// Appends escaped text. It is also safe inside a quoted attribute.
     pub(super) fn text(&mut self, text: impl Display) -> &mut Self {
         for c in text.to_string().chars() {
             match c {
@@ -90,7 +90,7 @@ impl Html {
         self
     }
 
-    /// The style sheet, as [`POLICY`] knows it.
+    /// Appends the style sheet whose hash is in [`POLICY`].
     pub(super) fn style(&mut self) -> &mut Self {
         self.markup("<style>").markup(STYLE).markup("</style>")
     }
@@ -107,12 +107,12 @@ impl Html {
         self.markup("<p>").text(text).markup("</p>")
     }
 
-    /// What an operator has to know.
+    /// Appends a highlighted warning.
     pub(super) fn warning(&mut self, text: impl Display) -> &mut Self {
         self.markup("<p class=\"warning\">").text(text).markup("</p>")
     }
 
-    /// Single facts, each with its name.
+    /// Appends a definition list of names and values.
     pub(super) fn facts(&mut self, facts: &[(&'static str, String)]) -> &mut Self {
         self.markup("<dl>");
         for (name, value) in facts {
@@ -121,7 +121,7 @@ impl Html {
         self.markup("</dl>")
     }
 
-    /// A table; on a narrow screen it is moved under the finger.
+    /// Appends a table, which scrolls sideways on a narrow screen.
     pub(super) fn table(
         &mut self,
         head: &[Cell],
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn the_policy_knows_the_style_sheet() {
+    fn the_csp_has_the_hash_of_the_style_sheet() {
         let mut html = Html::default();
         html.style();
         let text = html.into_text();

@@ -1,4 +1,4 @@
-//! Pages for people. Pure: what was found in, HTML out.
+//! Renders the web monitor's HTML pages from the collected data. Performs no I/O.
 
 mod cluster;
 
@@ -12,19 +12,19 @@ use super::html::{Cell, Html};
 use super::request::{Ask, Link, Only, Topic};
 use crate::queues::show::Listed;
 
-/// What stands around every page.
+/// The context that every page's header and footer need.
 pub(super) struct Frame<'a> {
     pub(super) ask: &'a Ask,
     pub(super) host_name: &'a str,
     pub(super) node: u64,
     pub(super) now_ms: u64,
-    /// Nodes of the cluster, this one included.
+    /// Number of nodes in the cluster, including this one.
     pub(super) nodes: usize,
-    /// What a command has to bring along, for who may give some.
+    /// The CSRF token for command forms, if the client may give commands.
     pub(super) token: Option<&'a str>,
 }
 
-/// The menu. A queue's own page is reached from the others.
+/// The navigation menu. The detail page of a queue is reached by links from the other pages.
 const MENU: [(Topic, &str); 8] = [
     (Topic::Status, "Status"),
     (Topic::Queues, "Queues"),
@@ -36,7 +36,7 @@ const MENU: [(Topic, &str); 8] = [
     (Topic::Certificates, "Certificates"),
 ];
 
-/// A whole page.
+/// Renders a complete page.
 pub(super) fn page(found: &Found, frame: &Frame<'_>) -> String {
     let ask = frame.ask;
     let title = match ask.topic {
@@ -52,12 +52,13 @@ pub(super) fn page(found: &Found, frame: &Frame<'_>) -> String {
     content(&mut html, found, frame);
     html.markup("</main><footer>")
         .text(time(frame.now_ms))
-        .markup(". This page is loaded anew every minute.")
+        .markup(". This page reloads every minute.")
         .markup("</footer></body></html>\n");
     html.into_text()
 }
 
-/// What became of a command. To load this page anew by itself would give the command again.
+/// Renders the result of a command. This page does not refresh itself, because that would repeat
+/// the command.
 pub(super) fn told(host_name: &str, text: &str) -> String {
     let mut html = Html::default();
     begin(&mut html);
@@ -84,14 +85,14 @@ fn header(html: &mut Html, frame: &Frame<'_>) {
     let ask = frame.ask;
     html.markup("<header><strong>").text(frame.host_name).markup("</strong><span>");
     html.text(format_args!("n{}, Convoy {}", frame.node, convoy_base::VERSION)).markup("</span>");
-    // The whole cluster in any case is the page about it.
+    // The cluster page always covers all nodes, so it needs no switch.
     if frame.nodes > 1 && ask.topic != Topic::Cluster {
         let other = Link::again(&Ask { everywhere: !ask.everywhere, ..ask.clone() });
         let (shown, label) = match ask.everywhere {
-            true => (format!("all {} nodes", frame.nodes), "this node alone"),
-            false => ("this node alone".to_owned(), "all nodes"),
+            true => (format!("all {} nodes", frame.nodes), "this node only"),
+            false => ("this node only".to_owned(), "all nodes"),
         };
-        html.markup("<span>Figures of ").text(shown).markup("; ");
+        html.markup("<span>Showing ").text(shown).markup("; ");
         html.link(&other, label).markup("</span>");
     }
     html.markup("</header><nav>");
@@ -127,7 +128,7 @@ fn content(html: &mut Html, found: &Found, frame: &Frame<'_>) {
     }
 }
 
-/// Nodes without which the figures are.
+/// Adds a warning for each node that is missing from the data.
 fn missing(html: &mut Html, missing: &[Missing]) {
     for gone in missing {
         html.warning(format_args!("n{} does not answer: {}", gone.node, gone.reason));
@@ -189,14 +190,14 @@ fn status(html: &mut Html, reply: &proto::StatusReply) {
         ("State", run_state(reply).to_owned()),
         ("Started", time(reply.started_ms)),
         ("Uptime", uptime(seconds).replace("  ", " days, ")),
-        ("Free for the store", format!("{} MB", store.free_bytes >> 20)),
+        ("Free space for the spool", format!("{} MB", store.free_bytes >> 20)),
     ]);
     if !reply.nodes.is_empty() {
         cluster::nodes(html, &reply.nodes);
     }
 }
 
-/// How much of a list is shown, and the way to more of it.
+/// Renders a list's footer: how many rows are shown, and a link to more.
 fn end<R>(html: &mut Html, listed: &Listed<R>, ask: &Ask, what: &str) {
     let end = &listed.end;
     html.markup("<p>").text(format_args!(
@@ -216,7 +217,7 @@ fn end<R>(html: &mut Html, listed: &Listed<R>, ask: &Ask, what: &str) {
     missing(html, &end.missing);
 }
 
-/// Headings that sort: by name, by recipients, by size.
+/// Column headings that are links to sort by name, recipients or size.
 fn sorting(ask: &Ask, name: &str) -> [Cell; 3] {
     let by = |order| Link::again(ask).with("sort", order);
     [
@@ -277,7 +278,8 @@ fn state(row: &proto::QueueRow) -> &'static str {
     }
 }
 
-/// Buttons with commands about a queue, worded as [`super::command`] reads them.
+/// Renders the command buttons for a queue, with commands in the syntax that [`super::command`]
+/// parses.
 fn commands(html: &mut Html, queue: &str, token: &str) {
     let form = |html: &mut Html| {
         html.markup("<form method=\"post\" action=\"command\"><input type=\"hidden\" ")
@@ -292,22 +294,23 @@ fn commands(html: &mut Html, queue: &str, token: &str) {
     form(html);
     button(html, "pause queue ", "Pause");
     button(html, "resume queue ", "Resume");
-    button(html, "schedule --retry-recipients ", "Try now");
+    button(html, "schedule --retry-recipients ", "Retry now");
     html.markup("</form>");
     form(html);
-    // Browsers send the form only with the mark.
-    html.markup("<label><input type=\"checkbox\" required> all its mail, for good</label>");
+    // A required checkbox makes the browser demand confirmation before it submits the form.
+    html.markup("<label><input type=\"checkbox\" required> permanently delete all its mail</label>");
     button(html, "delete --queue=", "Delete");
     html.markup("</form>");
 }
 
-/// One queue, or as many as a pattern means.
+/// Renders the details of each queue that matches the pattern.
 fn queue(html: &mut Html, listed: &Listed<proto::QueueRow>, frame: &Frame<'_>) {
     missing(html, &listed.end.missing);
     if listed.rows.is_empty() {
         html.paragraph(match frame.nodes > 1 && !frame.ask.everywhere {
-            true => "This node has nothing in this queue; others may: look at all nodes.",
-            false => "There is nothing in this queue.",
+            true => "This queue is empty on this node. Other nodes may have mail in it: switch to \
+                 all nodes.",
+            false => "This queue is empty.",
         });
     }
     for row in &listed.rows {
@@ -322,11 +325,11 @@ fn queue(html: &mut Html, listed: &Listed<proto::QueueRow>, frame: &Frame<'_>) {
         ];
         let known = [
             ("Priority", row.priority.map(|level| level.to_string()).unwrap_or_default()),
-            ("Next try", time(row.retry_ms)),
-            ("They wait", row.waiting_for.clone()),
+            ("Next retry", time(row.retry_ms)),
+            ("Recipients wait", row.waiting_for.clone()),
             ("Back-off mode since", time(row.mode_since_ms)),
             ("Back-off mode until", time(row.mode_until_ms)),
-            ("Reason for it", row.mode_reason.clone()),
+            ("Back-off reason", row.mode_reason.clone()),
             ("Last error", row.last_error.clone()),
             ("Last error at", time(row.last_error_ms)),
         ];

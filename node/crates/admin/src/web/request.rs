@@ -1,10 +1,10 @@
-//! What a path and its query ask for. Pure.
+//! Request routing: parses a path and its query string. Performs no I/O.
 
 use std::fmt::Write as _;
 
 use convoy_proto::admin::Sort;
 
-/// What there is to read.
+/// The pages of the web monitor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Topic {
     Status,
@@ -31,7 +31,7 @@ impl Topic {
         Self::Certificates,
     ];
 
-    /// Last part of the path: PowerMTA's wherever it has the page.
+    /// The last segment of the page's path, which is PowerMTA's name wherever it has the same page.
     pub(super) const fn path(self) -> &'static str {
         match self {
             Self::Status => "status",
@@ -46,7 +46,8 @@ impl Topic {
         }
     }
 
-    /// Is it there for programs, too? They have the rest by `mtactl --json` and as metrics.
+    /// Whether the page is also available as XML and JSON. For the others, scripts use `mtactl
+    /// --json` or the metrics.
     const fn is_for_programs(self) -> bool {
         match self {
             Self::Status
@@ -60,7 +61,7 @@ impl Topic {
     }
 }
 
-/// How it is written.
+/// The format of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     Html,
@@ -68,7 +69,7 @@ pub(super) enum Form {
     Json,
 }
 
-/// Which queues of a table are shown.
+/// A filter on the queues of a table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Only {
     #[default]
@@ -94,23 +95,23 @@ impl Only {
     }
 }
 
-/// A request that can be answered.
+/// A parsed, valid request for a page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Ask {
     pub(super) topic: Topic,
     pub(super) form: Form,
-    /// Of all nodes, and not of this one alone.
+    /// Whether to cover all nodes instead of only this one.
     pub(super) everywhere: bool,
     pub(super) sort: Option<Sort>,
-    /// Rows.
+    /// Maximum number of rows.
     pub(super) most: Option<u32>,
-    /// `domain/vmta`, `*` allowed; empty for all.
+    /// A `domain/vmta` pattern, in which `*` is a wildcard. Empty for all queues.
     pub(super) queue: String,
     pub(super) only: Only,
 }
 
 impl Ask {
-    /// The order as a query has it.
+    /// The sort order as a value of the `sort` parameter.
     pub(super) fn sort_name(&self) -> Option<&'static str> {
         match self.sort? {
             Sort::Unspecified => None,
@@ -121,28 +122,28 @@ impl Ask {
     }
 }
 
-/// What becomes of a request.
+/// The result of routing a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Route {
-    /// It is answered.
+    /// Render this page.
     Ask(Ask),
-    /// A browser is sent on to there, seen from where it is.
+    /// Redirect to this relative URL.
     Onwards(String),
     /// There is no such page.
     Unknown,
-    /// The query makes no sense.
+    /// The query string is invalid, for this reason.
     Wrong(String),
 }
 
-/// Where a path and its query lead. Pages for people are below `/ui`; the same path without it and
-/// with a `format` is for programs, and without one, what browsers know from older versions.
+/// Routes a request. HTML pages are below `/ui`. The same path without `/ui` is the API if it has a
+/// `format` parameter; otherwise it is an older page URL and is redirected.
 pub(super) fn route(path: &str, query: &str) -> Route {
     let form = match parameters(query).find(|(name, _)| name == "format") {
         None => Form::Html,
         Some((_, format)) => match format.as_str() {
             "xml" => Form::Xml,
             "json" => Form::Json,
-            _ => return Route::Wrong("format is xml or json".to_owned()),
+            _ => return Route::Wrong("format must be xml or json".to_owned()),
         },
     };
     let onwards = |page: &str| match query {
@@ -161,7 +162,7 @@ pub(super) fn route(path: &str, query: &str) -> Route {
     }
     let topic = match name {
         "" => Some(Topic::Status),
-        // The queues of a domain.
+        // PowerMTA's page for the queues of one domain.
         "domainDetail" => Some(Topic::Queues),
         name => Topic::ALL.into_iter().find(|topic| topic.path() == name),
     };
@@ -191,48 +192,48 @@ fn ask(topic: Topic, form: Form, query: &str) -> Route {
             "nodes" => ask.everywhere = value == "all",
             "maxitems" => match value.parse() {
                 Ok(most) => ask.most = Some(most),
-                Err(_) => return Route::Wrong("maxitems is a number".to_owned()),
+                Err(_) => return Route::Wrong("maxitems must be a number".to_owned()),
             },
             "sort" => match value.as_str() {
                 "rcpt" => ask.sort = Some(Sort::Recipients),
                 "name" => ask.sort = Some(Sort::Name),
                 "size" => ask.sort = Some(Sort::Size),
-                _ => return Route::Wrong("sort is rcpt, name or size".to_owned()),
+                _ => return Route::Wrong("sort must be rcpt, name or size".to_owned()),
             },
             "only" => match Only::ALL.into_iter().find(|only| only.name() == value) {
                 Some(only) => ask.only = only,
                 None => {
                     let names = Only::ALL.map(Only::name).join(", ");
-                    return Route::Wrong(format!("only is one of {names}"));
+                    return Route::Wrong(format!("the parameter only must be one of {names}"));
                 }
             },
-            // Browsers and monitoring programs add what they like.
+            // Unknown parameters are ignored, because browsers and monitoring tools add their own.
             _ => {}
         }
     }
     if ask.topic == Topic::Queue && ask.queue.is_empty() {
-        return Route::Wrong("say which queue: queueDetail?queue=DOMAIN/VMTA".to_owned());
+        return Route::Wrong("a queue is required: queueDetail?queue=DOMAIN/VMTA".to_owned());
     }
     Route::Ask(ask)
 }
 
-/// Names and values of a query, or of a form.
+/// Decodes the names and values of a query string or a form.
 pub(super) fn parameters(query: &str) -> impl Iterator<Item = (String, String)> {
     form_urlencoded::parse(query.as_bytes()).into_owned()
 }
 
-/// A link to another page, or to the same one asked otherwise.
+/// A relative link to a page of the monitor, with its parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Link(String);
 
 impl Link {
-    /// To a page; seen from any other.
+    /// A link to `topic` that keeps the current choice of nodes.
     pub(super) fn to(topic: Topic, ask: &Ask) -> Self {
         let link = Self(topic.path().to_owned());
         if ask.everywhere { link.with("nodes", "all") } else { link }
     }
 
-    /// To the page itself, about the same queues.
+    /// A link to the current page that keeps its queue pattern and filter.
     pub(super) fn again(ask: &Ask) -> Self {
         let mut link = Self::to(ask.topic, ask);
         if !ask.queue.is_empty() {
@@ -244,7 +245,7 @@ impl Link {
         link
     }
 
-    /// The same with a parameter more.
+    /// Appends a parameter, percent-encoding its value.
     pub(super) fn with(mut self, name: &'static str, value: &str) -> Self {
         self.0.push(if self.0.contains('?') { '&' } else { '?' });
         self.0.push_str(name);
@@ -253,7 +254,7 @@ impl Link {
             if byte.is_ascii_alphanumeric() || b"-._~*/".contains(&byte) {
                 self.0.push(char::from(byte));
             } else {
-                // Writing into a string does not fail.
+                // Writing to a `String` cannot fail.
                 let _ = write!(self.0, "%{byte:02X}");
             }
         }
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_are_below_ui_and_programs_name_a_format() {
+    fn pages_are_below_ui_and_api_requests_have_a_format() {
         let onwards = |to: &str| Route::Onwards(to.to_owned());
         let found = |topic, form| Route::Ask(asked(topic, form));
         for (path, query, expected) in [
@@ -303,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_are_read_or_refused() {
+    fn parameters_are_parsed_or_rejected() {
         let expected = Ask {
             everywhere: true,
             sort: Some(Sort::Size),
@@ -325,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn any_text_comes_back_from_a_link() {
+    fn link_parameters_round_trip() {
         for text in ["a.example/{default}", "<script>&\"'", "100% é+=#?", "%41", "\u{0}\n", ""] {
             let link = Link::to(Topic::Queue, &asked(Topic::Status, Form::Html));
             let link = link.with("queue", text).with("x", "y");

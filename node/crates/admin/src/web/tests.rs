@@ -1,4 +1,4 @@
-//! The monitor over a real socket, with owners that say what a test wants.
+//! Tests of the web monitor over a real socket, with test doubles behind it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl Site {
         let store = Arc::new(Store::default());
         store.insert(stored(1, 1000));
         let delivery = Arc::new(Delivery::default());
-        // No recipient could have such a domain, but who knows what comes.
+        // No valid recipient has such a domain, but escaping must not rely on that.
         let hostile = QueueName { domain: "<b>x".into(), vmta: "\"v".into() };
         let activity = Activity { connections: 1, ..Activity::default() };
         delivery.activity.lock().insert(hostile, activity);
@@ -63,7 +63,7 @@ impl Site {
         self.ask("127.0.0.1", "GET", path, "").await
     }
 
-    /// What a client at `from` gets.
+    /// Sends a request from the address `from`, and returns the response.
     async fn ask(&self, from: &str, method: &str, path: &str, headers: &str) -> Reply {
         let head = format!(
             "{method} {path} HTTP/1.1\r\nHost: [::1]\r\nConnection: close\r\n{headers}\r\n"
@@ -71,7 +71,7 @@ impl Site {
         self.exchange(from, &head).await
     }
 
-    /// Posts a form, to a node that the client calls `host`.
+    /// Posts a command form with `host` in the `Host` header.
     async fn post(&self, from: &str, host: &str, headers: &str, form: &str) -> Reply {
         let length = form.len();
         let request = format!(
@@ -95,7 +95,7 @@ impl Site {
 }
 
 #[tokio::test]
-async fn only_those_read_who_may() {
+async fn only_permitted_clients_can_read() {
     let lines = "http-access 127.0.0.2 none\nhttp-access 127.0.0.1 monitor\n";
     let site = Site::start(&format!("{lines}http-api-key {KEY}\n"));
     let key = format!("X-API-Key: {KEY}\r\n");
@@ -112,12 +112,12 @@ async fn only_those_read_who_may() {
             assert_eq!(reply.body.contains("see http-access"), expected == 403, "{}", reply.body);
         }
     }
-    // Strangers do not even learn what there is.
+    // A client without access cannot even find out which pages exist.
     assert_eq!(site.ask("127.0.0.2", "GET", "/nothing", "").await.status, 403);
 }
 
 #[tokio::test]
-async fn pages_are_only_read() {
+async fn pages_allow_only_get_and_head() {
     let site = Site::start("http-access 127.0.0.1 admin\n");
     for method in ["POST", "PUT", "DELETE", "OPTIONS"] {
         let reply = site.ask("127.0.0.1", method, "/status?format=json", "").await;
@@ -129,7 +129,7 @@ async fn pages_are_only_read() {
 }
 
 #[tokio::test]
-async fn every_page_is_there_and_says_what_browsers_may_do() {
+async fn every_page_is_served_with_security_headers() {
     let site = Site::start("http-access 127.0.0.1 monitor\n");
     for path in [
         "status",
@@ -157,7 +157,7 @@ async fn every_page_is_there_and_says_what_browsers_may_do() {
 }
 
 #[tokio::test]
-async fn programs_get_the_figures() {
+async fn the_api_returns_json_and_xml() {
     let site = Site::start("http-access 127.0.0.1 monitor\nhttp-default-max-items 1\n");
     let get = async |path: &str| -> Value {
         let reply = site.get(path).await;
@@ -183,7 +183,7 @@ async fn programs_get_the_figures() {
 }
 
 #[tokio::test]
-async fn a_hostile_queue_is_shown_by_its_name() {
+async fn a_hostile_queue_name_is_escaped() {
     let site = Site::start("http-access 127.0.0.1 monitor\n");
     let page = site.get("/ui/queues?only=connected").await.body;
     assert!(page.contains("&lt;b&gt;x/&quot;v</a>") && !page.contains("<b>"), "{page}");
@@ -197,16 +197,16 @@ fn the_log_shows_no_part_of_a_token() {
     assert_eq!(logged(text.as_bytes(), KEY).trim_start_matches('x'), "...");
 }
 
-/// The token that a page has for who may give commands.
+/// Extracts the CSRF token, which a page has only for clients that may give commands.
 fn token(page: &str) -> Option<&str> {
     page.split("name=\"CSRFToken\" value=\"").nth(1)?.split('"').next()
 }
 
 #[tokio::test]
-async fn commands_are_taken_from_who_may_give_them() {
+async fn commands_need_the_operator_role_and_a_token_or_key() {
     let lines = "http-access 127.0.0.1 operator\nhttp-access 127.0.0.2 monitor\n";
     let site = Site::start(&format!("{lines}http-api-key {KEY}\n"));
-    // A site whose name leads here could post a token to our address.
+    // A page requested under a foreign name (DNS rebinding) must not reveal the token.
     let by_other_name = "GET /ui/queueDetail?queue=x HTTP/1.1\r\nHost: evil.example\r\n\
                          Connection: close\r\n\r\n";
     let page = site.exchange("127.0.0.1", by_other_name).await.body;
@@ -219,10 +219,10 @@ async fn commands_are_taken_from_who_may_give_them() {
     let key = format!("X-API-Key: {KEY}\r\n");
     let (pause, with_token) = ("command=pause+queue+yahoo.com/vm1", format!("&CSRFToken={token}"));
     for (from, host, proof, expected) in [
-        ("127.0.0.1", "127.0.0.1:1", "", "Load the page"),
-        ("127.0.0.1", "127.0.0.1:1", "&CSRFToken=x", "Load the page"),
-        // The page of a site whose name leads here.
-        ("127.0.0.1", "evil.example", with_token.as_str(), "Come by HTTPS"),
+        ("127.0.0.1", "127.0.0.1:1", "", "Reload the queue"),
+        ("127.0.0.1", "127.0.0.1:1", "&CSRFToken=x", "Reload the queue"),
+        // A post from a site that uses DNS rebinding.
+        ("127.0.0.1", "evil.example", with_token.as_str(), "Use HTTPS"),
         ("127.0.0.2", "127.0.0.1:1", with_token.as_str(), "level operator"),
         ("127.0.0.3", "127.0.0.1:1", with_token.as_str(), "see http-access"),
     ] {

@@ -1,4 +1,4 @@
-//! What replicas said of a partition, put together.
+//! Tests for merging the audit results of a partition's replicas.
 
 use super::*;
 
@@ -22,8 +22,8 @@ fn replicas_at_the_same_entry_must_have_the_same_state() {
     let sum = put_together(GROUP, Some(NodeId(2)), said);
     assert_eq!((sum.node, sum.led, sum.agreeing), (2, true, vec![1]));
     assert_eq!(sum.findings.len(), 1);
-    assert!(sum.findings[0].starts_with("n3 has another state than n2 at entry 9"));
-    // At different entries nothing is compared.
+    assert!(sum.findings[0].starts_with("the state of n3 differs from that of n2 at entry 9"));
+    // Replicas at different indexes are not compared.
     let sum = put_together(GROUP, Some(NodeId(2)), vec![one(1, 8, "aa"), one(2, 9, "bb")]);
     assert_eq!((sum.agreeing, sum.findings), (vec![], vec![]));
 }
@@ -35,7 +35,7 @@ fn a_replica_that_cannot_be_audited_and_a_missing_leader_are_findings() {
     assert_eq!(
         sum.findings,
         [
-            "nobody leads it: what was told may be out of date",
+            "it has no leader: the result may be out of date",
             "n2 could not be audited: disk on fire"
         ]
         .map(str::to_owned)
@@ -45,7 +45,7 @@ fn a_replica_that_cannot_be_audited_and_a_missing_leader_are_findings() {
 }
 
 #[test]
-fn what_is_acknowledged_the_accounting_group_must_have() {
+fn the_accounting_group_must_have_all_acknowledged_rows() {
     let at = |index| OutboxPosition { index, n: 1 };
     for (acknowledged, known, good) in [(5, 5, true), (5, 6, true), (6, 5, false)] {
         let mut partition = proto::AuditedPartition {
@@ -59,7 +59,7 @@ fn what_is_acknowledged_the_accounting_group_must_have() {
 }
 
 #[test]
-fn a_point_lies_ahead_of_the_log_as_it_is_now() {
+fn the_audit_index_is_based_on_the_newest_known_log_index() {
     let figures = |group, last| GroupFigures { group, last, ..GroupFigures::default() };
     let told = BTreeMap::from([(NodeId(2), figures(GROUP, 40))]);
     for (own, expected) in [

@@ -1,4 +1,4 @@
-//! What nodes say of their groups, put together.
+//! Tests for merging the nodes' views into the cluster status.
 
 use convoy_state::meta::model::{Identity, Placement, ReplicationFactor};
 use convoy_state::model::InSync;
@@ -39,7 +39,7 @@ fn three() -> Views {
 }
 
 #[test]
-fn groups_are_told_with_leader_and_lag() {
+fn groups_are_reported_with_leader_and_lag() {
     let reply = overview(NodeId(2), &cluster(3), &three(), Vec::new());
     assert_eq!((reply.cluster.as_str(), reply.me, reply.replication_factor), ("c1", 2, 3));
     let [meta, p0] = &reply.groups[..] else { panic!("{reply:?}") };
@@ -52,7 +52,7 @@ fn groups_are_told_with_leader_and_lag() {
 }
 
 #[test]
-fn what_is_wrong_is_warned_of() {
+fn problems_produce_warnings() {
     let mut views = three();
     views.remove(&NodeId(1));
     let gone = vec![proto::Missing { node: 1, reason: "connection refused".into() }];
@@ -67,17 +67,17 @@ fn what_is_wrong_is_warned_of() {
     assert_eq!((reply.can_lose_any, reply.can_lose), (0, vec![]));
     assert!(!reply.members[0].reachable && reply.members[1].reachable);
     assert_eq!(reply.members[0].unreachable, "connection refused");
-    for expected in ["no leader yet for meta p0", "on their way to n2 n3: p0", "n3 does not run"] {
+    for expected in ["no leader yet for meta p0", "replicas are moving to n2 n3: p0", "n3 does not run"] {
         assert!(reply.warnings.iter().any(|w| w.starts_with(expected)), "{:?}", reply.warnings);
     }
     views.remove(&NodeId(3));
     let reply = overview(NodeId(2), &cluster, &views, Vec::new());
-    let expected = "no majority answers for meta p0: no mail is taken or sent";
+    let expected = "no majority answers for meta p0: no mail is accepted or sent";
     assert!(reply.warnings[0].starts_with(expected), "{:?}", reply.warnings);
 }
 
 #[test]
-fn a_replica_that_catches_up_stands_in_for_nobody() {
+fn a_lagging_replica_does_not_count_towards_fault_tolerance() {
     let mut views = three();
     views.insert(
         NodeId(1),
@@ -93,7 +93,7 @@ fn a_replica_that_catches_up_stands_in_for_nobody() {
 }
 
 #[test]
-fn removal_is_objected_to_when_mail_or_majorities_are_at_stake() {
+fn removal_is_blocked_when_it_risks_mail_or_a_quorum() {
     let check = |views: &Views, nodes: u64, node: u64, expected: &[&str]| {
         let objections = objections(&cluster(nodes), views, NodeId(node));
         let got: Vec<bool> =
@@ -109,11 +109,11 @@ fn removal_is_objected_to_when_mail_or_majorities_are_at_stake() {
     four.remove(&NodeId(1));
     check(&four, 4, 2, &["without n2, no majority is left for meta p0"]);
     four.remove(&NodeId(3));
-    check(&four, 4, 2, &["n2 has the last replica that can be reached of meta p0"]);
+    check(&four, 4, 2, &["n2 has the last reachable replica of meta p0"]);
 }
 
 #[test]
-fn views_travel_between_nodes_unchanged() {
+fn views_round_trip_through_protobuf() {
     let mut one = figures(2, true, 9, &[1, 2]);
     one.learners = set(&[4]);
     one.leader = Some(NodeId(1));

@@ -19,7 +19,7 @@ pub(super) fn warnings(
         .concat()
 }
 
-/// Groups that commit nothing.
+/// Warnings about groups that cannot commit.
 fn unavailable(groups: &Groups<'_>, reachable: &BTreeSet<NodeId>) -> Vec<String> {
     let (mut stuck, mut headless, mut stalled) = (Vec::new(), Vec::new(), Vec::new());
     for (id, (leading, of)) in groups {
@@ -35,7 +35,7 @@ fn unavailable(groups: &Groups<'_>, reachable: &BTreeSet<NodeId>) -> Vec<String>
     let mut warnings = Vec::new();
     if !stuck.is_empty() {
         let (all, these) = (stuck.len() == groups.len(), names(&stuck));
-        let what = if all { "no mail is taken or sent" } else { "what they hold waits" };
+        let what = if all { "no mail is accepted or sent" } else { "their mail waits" };
         warnings.push(format!("no majority answers for {these}: {what} until more nodes are back"));
     }
     if !headless.is_empty() {
@@ -47,7 +47,7 @@ fn unavailable(groups: &Groups<'_>, reachable: &BTreeSet<NodeId>) -> Vec<String>
     warnings
 }
 
-/// Groups that are not where placement wants them.
+/// Warnings about groups whose replicas do not match their placement yet.
 fn moving(cluster: &Cluster, groups: &Groups<'_>) -> Vec<String> {
     let mut moving: BTreeMap<BTreeSet<NodeId>, Vec<GroupId>> = BTreeMap::new();
     for (id, (leading, _)) in groups {
@@ -58,7 +58,7 @@ fn moving(cluster: &Cluster, groups: &Groups<'_>) -> Vec<String> {
             moving.entry(to).or_default().push(*id);
         }
     }
-    let warning = |(to, groups)| format!("on their way to {}: {}", names(to), names(groups));
+    let warning = |(to, groups)| format!("replicas are moving to {}: {}", names(to), names(groups));
     moving.iter().map(warning).collect()
 }
 
@@ -68,7 +68,7 @@ fn is_placed(view: &GroupFigures, placed: &Placement) -> bool {
     view.joint.is_empty() && view.voters == voters && view.learners == learners
 }
 
-/// Replicas that are reachable and not in sync.
+/// Warnings about replicas that are reachable but not in sync.
 fn lagging(groups: &Groups<'_>) -> Vec<String> {
     let mut lagging: BTreeMap<(NodeId, &str), Vec<GroupId>> = BTreeMap::new();
     for (id, (leading, of)) in groups {
@@ -95,7 +95,7 @@ fn members(cluster: &Cluster) -> Vec<String> {
             warnings.push(format!("{node} does not run with version {active}: {why}"));
         }
         if member.standing == Standing::Removing {
-            warnings.push(format!("{node} is being removed: its replicas are on their way"));
+            warnings.push(format!("{node} is being removed: its replicas are moving to other nodes"));
         }
     }
     warnings

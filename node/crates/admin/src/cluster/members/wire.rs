@@ -1,4 +1,5 @@
-//! A node's view of a group, as it is sent to the node that builds `cluster status`.
+//! Protobuf conversion of a node's view of a Raft group, which is sent to the node that builds
+//! `cluster status`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Zones in `cluster status`.
+//! Zone fault tolerance and zone warnings for `cluster status`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,17 +8,17 @@ use convoy_state::meta::model::{Cluster, TOPOLOGY_LEVEL};
 use super::names;
 use crate::cluster::quorum::{Electorate, survives};
 
-/// Which zones may be lost.
+/// Which zones the cluster can afford to lose.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct ZoneSurvival {
-    /// Any one zone may be lost.
+    /// Whether the loss of any one zone is tolerated.
     pub any: bool,
-    /// The zones that may be lost one at a time.
+    /// The zones whose loss, one at a time, is tolerated.
     pub single: Vec<String>,
 }
 
-/// Which of the zones with a reachable member may be lost. A member without a zone could be
-/// anywhere, so it is assumed to be lost with every zone.
+/// Computes which of the zones with a reachable member the cluster can afford to lose. A member
+/// without a zone could be anywhere, so it is assumed to be lost with every zone.
 pub(super) fn survival(
     cluster: &Cluster,
     groups: &[Electorate<'_>],
@@ -32,7 +32,8 @@ pub(super) fn survival(
     ZoneSurvival { any: !zones.is_empty() && single.len() == zones.len(), single }
 }
 
-/// A warning about `cluster-zone`, given the nodes that say they are configured with it.
+/// Warns if `cluster-zone` has no effect yet or is missing on some members. `configured` has the
+/// nodes that report a zone.
 pub(super) fn warning(cluster: &Cluster, configured: &BTreeMap<NodeId, String>) -> Option<String> {
     if !cluster.supports_topology() {
         return (!configured.is_empty()).then(|| {
@@ -94,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_without_effect_and_a_missing_zone_are_warned_of() {
+    fn an_ineffective_or_missing_zone_produces_a_warning() {
         let configured = BTreeMap::from([(NodeId(2), "a".to_owned())]);
         let old = Cluster { level: 1, ..cluster("---") };
         assert!(

@@ -1,10 +1,10 @@
-//! When the level may be raised, and what is said when it may not.
+//! Tests of when the level may be raised, and of the reasons given when it may not.
 
 use convoy_state::meta::model::Member;
 
 use super::*;
 
-/// n1, n2, …: the newest format that each reads, or none for a node that is not reached.
+/// Builds members n1, n2, … from the newest format that each reads. `None` is an unreachable node.
 fn programs(newest: &[Option<u32>]) -> Vec<UpgradeMember> {
     let mut cluster = Cluster::default();
     let (mut programs, mut missing) = (Programs::new(), Vec::new());
@@ -26,9 +26,9 @@ fn programs(newest: &[Option<u32>]) -> Vec<UpgradeMember> {
 #[test]
 fn the_level_is_raised_when_all_members_read_it() {
     let too_old = "n2 is too old: 0.1 reads format 1, and not 2; upgrade it first";
-    let unknown = "n3 is not reached (refused): nobody knows with which program it comes back; \
-                   start it or remove it";
-    // The cluster's level, what members read; the target, and the objections.
+    let unknown = "n3 is unreachable (refused): it may come back with an older version; start it or remove \
+         it";
+    // The cluster's level and the members' newest formats, then the expected target and blockers.
     type Case<'a> = (u32, &'a [Option<u32>], u32, &'a [&'a str]);
     let cases: [Case<'_>; 6] = [
         (1, &[Some(1), Some(1), Some(1)], 1, &[]),
@@ -46,16 +46,16 @@ fn the_level_is_raised_when_all_members_read_it() {
 }
 
 #[test]
-fn a_node_that_does_not_tell_reads_the_first_format() {
+fn a_node_that_reports_no_formats_is_assumed_to_read_format_1() {
     let cluster =
         Cluster { members: [(NodeId(1), Member::default())].into(), ..Cluster::default() };
     let silent = Programs::from([(NodeId(1), proto::Program::default())]);
-    let [one] = &members(&cluster, &silent, &[])[..] else { panic!("one member") };
+    let [one] = &members(&cluster, &silent, &[])[..] else { panic!("expected exactly one member") };
     assert_eq!((one.oldest_format, one.newest_format, one.reachable), (1, 1, true));
 }
 
 #[test]
-fn a_status_names_programs_that_differ() {
+fn the_status_warns_about_different_versions() {
     let member = |node| proto::ClusterMember { node, ..Default::default() };
     let status = proto::ClusterStatusReply {
         members: vec![member(1), member(2), member(3)],
@@ -63,7 +63,7 @@ fn a_status_names_programs_that_differ() {
     };
     let mut mixed = status.clone();
     show(&mut mixed, &programs(&[Some(2), Some(1), Some(2)]));
-    assert_eq!(mixed.warnings, ["members run different programs: 0.1 on n2, 0.2 on n1 n3"]);
+    assert_eq!(mixed.warnings, ["members run different versions: 0.1 on n2, 0.2 on n1 n3"]);
     assert_eq!((mixed.members[1].version.as_str(), mixed.members[1].level), ("0.1", 1));
     let mut same = status;
     show(&mut same, &programs(&[Some(2), Some(2), Some(2)]));

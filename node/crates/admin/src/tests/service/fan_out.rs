@@ -1,4 +1,4 @@
-//! Answers over several nodes: three services that know each other, one of which may be gone.
+//! Tests of fan-out across three nodes, one of which is unreachable.
 
 use convoy_base::id::{NodeId, QueueName};
 use convoy_message::Outcomes;
@@ -7,7 +7,7 @@ use convoy_state::partition::audit::Audited;
 
 use super::*;
 
-/// Two nodes that know each other, and a third that is gone.
+/// Starts two nodes that are connected to each other, in a cluster whose third node is unreachable.
 async fn two(messages: u64) -> (Fixture, Fixture) {
     let (one, two) =
         (Fixture::start_node(1, messages).await, Fixture::start_node(2, messages).await);
@@ -24,7 +24,7 @@ fn names(missing: &[proto::Missing]) -> Vec<String> {
 const GONE: [&str; 1] = ["n3: connection refused"];
 
 #[tokio::test]
-async fn tables_are_added_up_and_name_who_is_missing() {
+async fn tables_are_summed_and_list_the_missing_nodes() {
     use proto::queue_item::Item;
     let (mut one, two) = two(2).await;
     two.activity("gmail.com", Activity { connections: 3, ..Activity::default() });
@@ -61,7 +61,7 @@ async fn tables_are_added_up_and_name_who_is_missing() {
 }
 
 #[tokio::test]
-async fn the_oldest_mail_of_a_queue_is_that_of_all_nodes() {
+async fn the_oldest_message_of_a_queue_is_found_across_nodes() {
     use proto::queue_item::Item;
     let (mut one, two) = two(0).await;
     let ago = |hours: u64| Timestamp::now().0 - hours * 3_600_000;
@@ -81,7 +81,7 @@ async fn the_oldest_mail_of_a_queue_is_that_of_all_nodes() {
 }
 
 #[tokio::test]
-async fn rates_are_added_up_by_what_is_asked() {
+async fn rates_are_summed_by_the_requested_grouping() {
     let (mut one, two) = two(0).await;
     let counted = |queues: &[(&str, u64)]| -> Vec<(QueueName, Outcomes)> {
         let outcomes = |delivered| Outcomes { delivered, deferred: 1, bounced: 0 };
@@ -134,7 +134,7 @@ async fn status_is_the_sum_with_a_line_per_node() {
 }
 
 #[tokio::test]
-async fn lists_go_on_where_the_next_node_begins_and_end_at_the_most() {
+async fn lists_continue_on_the_next_node_and_stop_at_max_items() {
     let (mut one, _two) = two(100).await;
     let request = |max_items| proto::ListRequest {
         filter: of_queue("gmail.com"),
@@ -194,7 +194,7 @@ async fn a_message_is_found_wherever_it_is() {
     let error = one.client.message(asked(finished)).await.unwrap_err();
     assert!(error.message().contains("n3: connection refused"), "{}", error.message());
     assert!(error.message().contains("acct.csv"), "{}", error.message());
-    // Another node has the files of accounting.
+    // The accounting files are on another node.
     let row = proto::AcctRow { kind: "d".into(), rcpt: "a@yahoo.com".into(), ..Default::default() };
     two.accounting.rows.lock().insert(finished.parse().unwrap(), vec![row]);
     let reply = one.client.message(asked(finished)).await.unwrap().into_inner();
@@ -215,7 +215,7 @@ async fn the_first_node_with_a_connection_is_traced() {
     lines.send((Timestamp(1), ">>> 220 hello".into())).await.unwrap();
     drop(lines);
     let got: Vec<String> = all(traced).await.into_iter().map(|line| line.text).collect();
-    assert_eq!(got, ["connections of n3 are not seen: connection refused", ">>> 220 hello"]);
+    assert_eq!(got, ["connections of n3 cannot be traced: connection refused", ">>> 220 hello"]);
 }
 
 #[tokio::test]
@@ -253,21 +253,21 @@ async fn partitions_are_audited_on_their_replicas() {
 
     *one.partitions.audited.lock() = vec![audited(9)];
     let reply = one.client.audit(proto::AuditRequest::default()).await.unwrap().into_inner();
-    assert!(reply.partitions[0].findings[0].contains("n1 has another state than n2"));
+    assert!(reply.partitions[0].findings[0].contains("the state of n1 differs from that of n2"));
     one.partitions.audited.lock().clear();
     let reply = one.client.audit(proto::AuditRequest::default()).await.unwrap().into_inner();
     assert!(reply.partitions[0].findings[0].contains("n1 could not be audited"));
 }
 
 #[tokio::test]
-async fn leadership_is_handed_over_by_the_node_that_has_it() {
+async fn leadership_is_transferred_by_the_current_leader() {
     use convoy_state::meta::model::{Cluster, Identity, Member};
     let (mut one, two) = two(0).await;
     let identity = Identity { id: "c1".into(), ..Identity::default() };
     let members = (1..=4).map(|n| (NodeId(n), Member::default())).collect();
     let cluster = Arc::new(Cluster { identity: Some(identity), members, ..Cluster::default() });
     let group = convoy_base::id::GroupId::partition(0);
-    // The first has no replica that could tell it who leads.
+    // Node 1 does not know the leader from a replica of its own.
     for (node, leader) in [(&one, None), (&two, Some(NodeId(2)))] {
         *node.others.cluster.lock() = Arc::clone(&cluster);
         *node.others.groups.lock() = vec![GroupFigures {
@@ -304,7 +304,7 @@ async fn leadership_is_handed_over_by_the_node_that_has_it() {
     one.client.set_standing(stand(4, draining, false)).await.unwrap();
     assert_eq!(*one.others.done.lock(), ["Removing n2", "Draining n4"]);
 
-    // What a node was told itself, it is told itself to end.
+    // Undrain is forwarded to the node, to end a drain that was started there.
     let active = proto::MemberStanding::MemberActive;
     for (node, expected) in [(2, (0, 1)), (1, (1, 1)), (4, (1, 1))] {
         one.client.set_standing(stand(node, active, false)).await.unwrap();
@@ -314,7 +314,7 @@ async fn leadership_is_handed_over_by_the_node_that_has_it() {
 }
 
 #[tokio::test]
-async fn a_node_without_free_connections_holds_up_its_own_queues_alone() {
+async fn a_node_without_free_connections_delays_only_its_own_queues() {
     let (mut one, two) = (Fixture::start_node(1, 0).await, Fixture::start_node(2, 1).await);
     *one.others.others.lock() = vec![(NodeId(2), Ok(two.channel.clone()))];
     one.delivery.connections.lock().current = 2400;
@@ -329,7 +329,7 @@ async fn a_node_without_free_connections_holds_up_its_own_queues_alone() {
 }
 
 #[tokio::test]
-async fn upkeep_is_done_on_every_node_and_says_where_it_was_not() {
+async fn control_commands_run_on_every_node_and_report_failures() {
     let (mut one, two) = two(0).await;
     *two.runtime.findings.lock() = vec![diagnostic(proto::Severity::Error)];
     let reply = one.client.reload(proto::ReloadRequest {}).await.unwrap().into_inner();
@@ -352,7 +352,7 @@ async fn upkeep_is_done_on_every_node_and_says_where_it_was_not() {
 }
 
 #[tokio::test]
-async fn tls_of_all_nodes_is_added_up_by_domain() {
+async fn tls_statistics_of_all_nodes_are_summed_by_domain() {
     use convoy_message::TlsTally;
     let (mut one, two) = two(0).await;
     for (node, encrypted, reason_at) in [(&one, 2, 10), (&two, 3, 20)] {
@@ -412,7 +412,7 @@ async fn broken_hosts_are_shown_and_forgotten_on_all_nodes() {
 }
 
 #[tokio::test]
-async fn certificates_are_those_of_every_node() {
+async fn certificates_are_shown_and_reloaded_on_every_node() {
     let (mut one, _two) = two(0).await;
     let shown = one.client.cert_show(proto::CertShowRequest {}).await.unwrap().into_inner();
     assert_eq!(

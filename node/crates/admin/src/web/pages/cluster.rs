@@ -1,4 +1,4 @@
-//! What Convoy has more: members and groups of the cluster, encryption, certificates.
+//! The pages that PowerMTA does not have: cluster members and groups, TLS and certificates.
 
 use convoy_proto::admin as proto;
 use convoy_proto::format::percent;
@@ -7,11 +7,11 @@ use convoy_proto::tree::run_state;
 use super::missing;
 use crate::web::html::{Cell, Html};
 
-/// The nodes that a status adds up.
+/// Renders a row for each node of a cluster-wide status.
 pub(super) fn nodes(html: &mut Html, nodes: &[proto::StatusReply]) {
     let head = ["node", "host", "state"].map(Cell::text).into_iter();
     let head =
-        head.chain(["in a minute", "out a minute", "recipients", "free MB"].map(Cell::number));
+        head.chain(["in per minute", "out per minute", "recipients", "free MB"].map(Cell::number));
     let rows = nodes.iter().map(|node| {
         let traffic = node.traffic.unwrap_or_default();
         let minute = |windows: Option<proto::TrafficWindows>| {
@@ -36,14 +36,14 @@ fn names(nodes: &[u64]) -> String {
     nodes.iter().map(|node| format!("n{node}")).collect::<Vec<_>>().join(" ")
 }
 
-/// Members, and who leads what.
+/// Renders the members, and the groups with their leaders.
 pub(super) fn members(html: &mut Html, reply: &proto::ClusterStatusReply) {
     missing(html, &reply.missing);
     for warning in &reply.warnings {
         html.warning(warning);
     }
     if reply.cluster.is_empty() {
-        html.paragraph("This node is alone: it belongs to no cluster.");
+        html.paragraph("This node is standalone: it does not belong to a cluster.");
     }
     let can_lose = match (reply.can_lose_any, reply.can_lose.as_slice()) {
         (0, []) => "none".to_owned(),
@@ -102,7 +102,7 @@ fn spare_zones(reply: &proto::ClusterStatusReply) -> String {
 
 fn standing(member: &proto::ClusterMember) -> &'static str {
     match member.standing() {
-        _ if !member.reachable => "not reached",
+        _ if !member.reachable => "unreachable",
         proto::MemberStanding::Unspecified => "unknown",
         proto::MemberStanding::MemberActive if member.leaving => "leaving",
         proto::MemberStanding::MemberActive => "active",
@@ -111,12 +111,12 @@ fn standing(member: &proto::ClusterMember) -> &'static str {
     }
 }
 
-/// What share of sessions with other servers was encrypted lately.
+/// Renders the share of recent outbound sessions that were encrypted.
 pub(super) fn tls(html: &mut Html, reply: &proto::TlsReply) {
     let end = reply.end.clone().unwrap_or_default();
     missing(html, &end.missing);
     let minutes = reply.window_ms / 60_000;
-    html.paragraph(format_args!("Sessions with other servers in the last {minutes} minutes."));
+    html.paragraph(format_args!("Outbound sessions in the last {minutes} minutes."));
     let row = |name: &str, tally: Option<&proto::TlsTally>| {
         let none = proto::TlsTally::default();
         let tally = tally.unwrap_or(&none);
@@ -135,7 +135,7 @@ pub(super) fn tls(html: &mut Html, reply: &proto::TlsReply) {
     let domains = reply.domains.iter().map(|domain| row(&domain.domain, domain.tally.as_ref()));
     let sums = [row("Others", reply.others.as_ref()), row("All", reply.total.as_ref())];
     let head = [Cell::text("domain")].into_iter();
-    let head = head.chain(["sessions", "% encrypted", "in clear", "failed"].map(Cell::number));
+    let head = head.chain(["sessions", "% encrypted", "plaintext", "failed"].map(Cell::number));
     let head = head.chain([Cell::text("last failure")]);
     html.table(&head.collect::<Vec<_>>(), domains.chain(sums));
     html.paragraph(format_args!("{} of {} domains shown.", end.shown, end.total));
@@ -143,13 +143,13 @@ pub(super) fn tls(html: &mut Html, reply: &proto::TlsReply) {
 
 const DAY_MS: u64 = 86_400_000;
 
-/// Certificates in use, and how long they are good.
+/// Renders the certificates in use and their expiry.
 pub(super) fn certificates(html: &mut Html, reply: &proto::CertShowReply) {
     missing(html, &reply.missing);
     for node in &reply.nodes {
         html.heading(format_args!("n{} {}", node.node, node.host_name));
         if !node.refused.is_empty() {
-            html.warning(format_args!("Newer files are not used: {}", node.refused));
+            html.warning(format_args!("The changed files could not be loaded: {}", node.refused));
         }
         let rows = node.certificates.iter().map(|certificate| {
             let until_ms = certificate.leaf.as_ref().map_or(0, |leaf| leaf.until_ms);
@@ -158,7 +158,7 @@ pub(super) fn certificates(html: &mut Html, reply: &proto::CertShowReply) {
                 None => "expired".to_owned(),
             };
             let file = match certificate.file.as_str() {
-                "" => "made by the cluster",
+                "" => "issued by the cluster",
                 file => file,
             };
             vec![

@@ -1,4 +1,4 @@
-//! Pages about what hostile clients and servers would like to have in them.
+//! Tests of the HTML pages, with hostile text from clients and servers in every field.
 
 use convoy_proto::admin::{
     CertNode, Certificate, CertificateLink, ClusterGroup, ClusterMember, JobRow, ListEnd,
@@ -100,14 +100,14 @@ fn all() -> Vec<(Topic, Found)> {
 }
 
 #[test]
-fn nothing_hostile_gets_into_a_page_but_as_text() {
+fn hostile_text_is_escaped_on_every_page() {
     let topics: Vec<Topic> = all().iter().map(|(topic, _)| *topic).collect();
     assert_eq!(topics, Topic::ALL);
     for (topic, found) in all() {
         let page = shown(&found, topic);
         assert!(!page.contains("<script") && !page.contains("alert('"), "{topic:?}: {page}");
         assert!(page.contains("&lt;script&gt;alert(&#39;x&#39;)"), "{topic:?}: {page}");
-        // Every element that is opened is closed, but for those that have no end.
+        // Every non-void element that is opened is also closed.
         for element in ["html", "body", "main", "nav", "table", "tr", "td", "a", "p", "dl", "form"]
         {
             let opened = page.matches(&format!("<{element}>")).count()
@@ -119,19 +119,19 @@ fn nothing_hostile_gets_into_a_page_but_as_text() {
 }
 
 #[test]
-fn links_lead_to_what_they_name() {
+fn links_point_to_the_queues_they_name() {
     let row = QueueRow { name: "a.example/{default}".to_owned(), ..QueueRow::default() };
     let page = shown(&Found::Queues(listed(row)), Topic::Queues);
     let link = "<a href=\"queueDetail?queue=a.example/%7Bdefault%7D\">a.example/{default}</a>";
     assert!(page.contains(link), "{page}");
     assert!(page.contains("1 of 30 queues shown, with 99 recipients in all."), "{page}");
     assert!(page.contains("maxitems=10\">More</a>"), "{page}");
-    // From one node to all of them, and about the same queues.
+    // The link to all nodes keeps the queue pattern.
     assert!(page.contains("nodes=all&amp;queue=%3C/td%3E%3Cscript"), "{page}");
 }
 
 #[test]
-fn certificates_have_their_days() {
+fn certificates_show_their_days_left() {
     let (topic, found) = all().pop().unwrap();
     assert!(shown(&found, topic).contains("<td class=\"n\">3</td>"));
 }
@@ -141,9 +141,9 @@ fn an_empty_queue_may_have_mail_on_other_nodes() {
     let none = Listed { rows: Vec::new(), end: ListEnd::default(), recipients: 0 };
     let found = Found::Queues(none);
     for (nodes, everywhere, expected) in [
-        (1, false, "There is nothing in this queue."),
-        (3, false, "others may: look at all nodes."),
-        (3, true, "There is nothing in this queue."),
+        (1, false, "This queue is empty."),
+        (3, false, "Other nodes may have mail in it: switch to all nodes."),
+        (3, true, "This queue is empty."),
     ] {
         let ask = Ask { everywhere, ..ask(Topic::Queue) };
         let frame = Frame { ask: &ask, host_name: "mx", node: 1, now_ms: 0, nodes, token: None };
