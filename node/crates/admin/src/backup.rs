@@ -1,4 +1,4 @@
-//! Reading the replicated state for a backup, and planning its restore.
+//! Backup and restore of the meta group's state: the export, the file format and the restore plan.
 
 mod check;
 mod file;
@@ -12,7 +12,7 @@ pub use self::file::{FileError, MAX_FILE_BYTES, decode, encode};
 pub use self::history::Versions;
 pub use self::plan::{Counts, Kind, Plan};
 
-/// The cluster level that a restore needs.
+/// The minimum cluster format version that a restore requires.
 pub const RESTORE_LEVEL: u32 = 2;
 
 #[cfg(test)]

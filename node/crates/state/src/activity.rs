@@ -1,37 +1,37 @@
-//! What goes on at a queue, as delivery sees it and operators are told.
+//! Per-queue delivery activity (connections, retry times, recent events), as shown to operators.
 
 use convoy_base::clock::Timestamp;
 
-/// What an event is about.
+/// The subject of a queue event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventKind {
     /// The queue as a whole: connections, limits, name resolution.
     Queue,
-    /// One recipient.
+    /// A single recipient.
     Recipient,
     /// The mode of the queue, and which source addresses it may use.
     Mode,
 }
 
-/// Something worth telling that happened on a queue.
+/// A notable event on a queue, kept for display to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// What it is about.
+    /// The subject of the event.
     pub kind: EventKind,
-    /// When.
+    /// When the event happened.
     pub at: Timestamp,
-    /// One line.
+    /// A one-line description.
     pub text: String,
 }
 
-/// What delivery knows about one queue. Lists are short: delivery keeps a few events per queue.
+/// The delivery status of one queue. Delivery keeps only a few events per queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Activity {
-    /// Open connections.
+    /// The number of open connections.
     pub connections: u32,
-    /// When the queue is tried again, after it could not be reached.
+    /// When the next connection is attempted, after the destination was unreachable.
     pub retry_at: Option<Timestamp>,
-    /// When its earliest recipient is due, if nobody works on the queue now.
+    /// When the earliest recipient is due, if the queue is currently idle.
     pub next_due: Option<Timestamp>,
     /// The last error that concerned the queue as a whole.
     pub last_error: Option<(Timestamp, String)>,

@@ -1,5 +1,5 @@
-//! The four doors of the queue. Other modules hold these traits and not the queue itself, so that
-//! their tests bring doubles.
+//! The queue's interface, as one trait for each kind of caller. Other modules depend on these
+//! traits instead of `Queue`, so that their tests can use fakes.
 
 mod delivery;
 mod export;

@@ -1,6 +1,6 @@
-//! Between our values and the protocol buffers of log entries and rows.
+//! Protobuf encoding and decoding of log entries and rows.
 //!
-//! Encoding cannot fail. Decoding refuses what this version could not have written.
+//! Encoding cannot fail. Decoding rejects any value that this version could not have written.
 
 mod dkim;
 pub mod entry_size;
@@ -31,7 +31,7 @@ use crate::model::{
 /// From this format on, possible duplicates are counted and flagged in accounting rows.
 pub const DUPLICATES_FORMAT: u32 = 2;
 
-/// A value that this version cannot have written.
+/// A decoding error: the stored value is not one that this version could have written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("stored {0} cannot be read")]
 pub struct Unreadable(pub &'static str);
@@ -44,38 +44,38 @@ fn present<T>(value: Option<T>, what: &'static str) -> Result<T> {
 
 // ---- Names ----
 
-/// A position without its group.
+/// Encodes a locator as a position, omitting its group.
 #[must_use]
 pub fn position(locator: Locator) -> proto::Position {
     proto::Position { index: locator.index, slot: locator.slot.into() }
 }
 
-/// A position in `group`.
+/// Decodes a position into a locator in `group`.
 pub fn read_position(group: GroupId, position: Option<proto::Position>) -> Result<Locator> {
     let position = present(position, "position")?;
     let slot = u16::try_from(position.slot).map_err(|_| Unreadable("position"))?;
     Ok(Locator { group, index: position.index, slot })
 }
 
-/// The 16 bytes of a message id.
+/// Encodes a message id as 16 bytes.
 #[must_use]
 pub fn message_id(id: MessageId) -> Bytes {
     Bytes::copy_from_slice(&id.0.to_be_bytes())
 }
 
-/// Reads 16 bytes.
+/// Decodes a message id from 16 bytes.
 pub fn read_message_id(bytes: &[u8]) -> Result<MessageId> {
     let bytes = bytes.try_into().map_err(|_| Unreadable("message id"))?;
     Ok(MessageId(u128::from_be_bytes(bytes)))
 }
 
-/// The name of a queue.
+/// Encodes a queue name.
 #[must_use]
 pub fn queue_name(queue: &QueueName) -> proto::QueueName {
     proto::QueueName { domain: queue.domain.clone(), vmta: queue.vmta.clone() }
 }
 
-/// Reads the name of a queue.
+/// Decodes a queue name.
 pub fn read_queue_name(queue: Option<proto::QueueName>) -> Result<QueueName> {
     let queue = present(queue, "queue name")?;
     Ok(QueueName { domain: queue.domain, vmta: queue.vmta })
@@ -87,7 +87,8 @@ fn recipient_number(number: u32) -> Result<u16> {
 
 // ---- Envelope ----
 
-/// An address in the form that every version reads, and as it was given where that is another.
+/// Returns an address in the form that every version can read, plus its original form if that
+/// differs.
 fn address(address: &Address) -> (String, Option<String>) {
     match address.standard() {
         Cow::Borrowed(text) => (text.to_owned(), None),
@@ -99,7 +100,7 @@ fn read_address(text: &str, given: Option<&str>) -> Result<Address> {
     Address::parse(given.unwrap_or(text)).map_err(|_| Unreadable("address"))
 }
 
-/// An envelope.
+/// Encodes an envelope.
 #[must_use]
 pub fn envelope(e: &Envelope) -> proto::Envelope {
     let (sender, sender_given) = e.sender.address().map(address).unzip();
@@ -148,7 +149,7 @@ fn read_span(span: proto::Span) -> Span {
     Span { from: Timestamp(span.from), until: Timestamp(span.until) }
 }
 
-/// Reads an encoded envelope.
+/// Decodes an envelope.
 pub fn read_envelope(bytes: &[u8]) -> Result<Envelope> {
     let e = proto::Envelope::decode(bytes).map_err(|_| Unreadable("envelope"))?;
     let (body_type, ret, require_tls) = (e.body_type(), e.ret(), e.require_tls());
@@ -188,8 +189,8 @@ pub fn read_envelope(bytes: &[u8]) -> Result<Envelope> {
     })
 }
 
-/// What stands in the place of a recipient that is no address: nodes that know no other field take it for
-/// one, and wherever they send it, nobody is there (RFC 2606 2).
+/// The placeholder stored for a malformed recipient address. Nodes that do not know the `malformed`
+/// field use it as the address, and it can never be delivered to (RFC 2606 2).
 const STAND_IN: &str = "malformed@recipient.invalid";
 
 fn recipient(r: &Recipient) -> proto::Recipient {
@@ -232,7 +233,7 @@ fn read_recipient(r: proto::Recipient) -> Result<Recipient> {
 
 // ---- Outcome ----
 
-/// An outcome.
+/// Encodes a delivery outcome.
 #[must_use]
 pub fn outcome(o: &Outcome) -> proto::Outcome {
     let class = match o.class {
@@ -252,7 +253,7 @@ pub fn outcome(o: &Outcome) -> proto::Outcome {
     }
 }
 
-/// Reads an outcome.
+/// Decodes a delivery outcome.
 pub fn read_outcome(o: proto::Outcome) -> Result<Outcome> {
     let status = |_| Unreadable("status");
     Ok(Outcome {
@@ -275,7 +276,7 @@ pub fn read_outcome(o: proto::Outcome) -> Result<Outcome> {
 
 // ---- Commands ----
 
-/// A submission; where its bytes are is said by `body`.
+/// Encodes a submission; `body` refers to the parts that hold its message data.
 #[must_use]
 pub fn submit(s: &Submission, body: Vec<proto::BodyRef>) -> proto::Submit {
     let envelope = proto::Envelope { size_bytes: s.body.len() as u64, ..envelope(&s.envelope) };
@@ -286,7 +287,8 @@ pub fn submit(s: &Submission, body: Vec<proto::BodyRef>) -> proto::Submit {
     }
 }
 
-/// A report; the notice is encoded apart, since its bytes travel with the entry.
+/// Encodes delivery results. The caller encodes the DSN (`notice`) separately, because its body is
+/// attached to the entry.
 #[must_use]
 pub fn report(r: &Report, notice: Option<proto::Submit>) -> proto::Report {
     let result = |r: &RecipientResult| proto::RecipientResult {
@@ -314,7 +316,7 @@ fn target(t: &Target) -> proto::Target {
     }
 }
 
-/// Attempts of `node` in one term whose results are not known.
+/// Encodes the attempts with unknown results that `node` made in one term.
 #[must_use]
 pub fn mark_unknown(node: NodeId, term: u64, dots: &[FinalDot]) -> proto::MarkUnknown {
     let targets = dots.iter().flat_map(|dot| {
@@ -329,17 +331,17 @@ pub fn mark_unknown(node: NodeId, term: u64, dots: &[FinalDot]) -> proto::MarkUn
     proto::MarkUnknown { term, at: 0, node_id: node.0, targets: targets.collect() }
 }
 
-/// Reads a target of an operation in `group`; its record stays encoded.
+/// Decodes the target of an operation in `group`; its accounting record stays encoded.
 pub fn read_target(group: GroupId, t: &proto::Target) -> Result<(Locator, u16)> {
     Ok((read_position(group, t.message)?, recipient_number(t.recipient)?))
 }
 
-/// Reads the number of a recipient.
+/// Decodes a recipient number.
 pub fn read_recipient_number(number: u32) -> Result<u16> {
     recipient_number(number)
 }
 
-/// An operation.
+/// Encodes an operator command.
 #[must_use]
 pub fn operation(operation: &Operation) -> proto::Operation {
     use proto::operation::{Delete, Hold, Kind, Schedule};
@@ -356,7 +358,7 @@ pub fn operation(operation: &Operation) -> proto::Operation {
     proto::Operation { kind: Some(kind) }
 }
 
-/// Reads the state of an open recipient.
+/// Decodes the state of an open recipient.
 pub fn read_waiting(recipient: u16, row: proto::RecipientRow) -> Result<Waiting> {
     Ok(Waiting {
         recipient,
@@ -382,7 +384,7 @@ mod tests {
     use crate::testing;
 
     #[test]
-    fn an_envelope_reads_back() {
+    fn an_envelope_round_trips() {
         let check = |e: Envelope| assert_eq!(read_envelope(&envelope(&e).encode_to_vec()), Ok(e));
         check(testing::envelope(1, &["a@x.example"]));
         let mut rich = testing::envelope(2, &["a@x.example", "b@y.example", "c@y.example"]);
@@ -422,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn dots_out_of_place_are_kept_and_older_versions_see_quotes() {
+    fn misplaced_dots_are_preserved_and_older_versions_see_a_quoted_address() {
         let mut given = testing::envelope(1, &["b..c@x.example", "\"b..c\"@x.example"]);
         given.sender = ReversePath::parse("a.@y.example").unwrap();
         let stored = envelope(&given);
@@ -432,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outcome_reads_back() {
+    fn an_outcome_round_trips() {
         for class in [Class::Delivered, Class::Bounced, Class::Deferred] {
             let o = testing::outcome(class);
             assert_eq!(read_outcome(outcome(&o)), Ok(o));

@@ -1,7 +1,7 @@
-//! Commands on their way into an entry.
+//! Building log entries from commands.
 //!
-//! A [`Draft`] is one command with the bytes that travel beside it. Several drafts make one
-//! entry: the number of a draft in its entry is the slot of the message that it stores.
+//! A [`Draft`] is one command together with the message bodies attached to it. Several drafts form
+//! one entry; a draft's position in the entry becomes the slot of the message that it stores.
 
 use std::fmt;
 
@@ -18,27 +18,27 @@ use crate::meta::model::Change;
 use crate::meta::pause::SwitchChange;
 use crate::model::{FinalDot, Operation, OutboxPosition, Report, Submission};
 
-/// Longer bodies travel in pieces of this size.
+/// Bodies larger than this are replicated in chunks of this size.
 pub const CHUNK_BYTES: usize = 1 << 20;
-/// Messages in one entry.
+/// The maximum number of commands in one entry.
 pub const ENTRY_COMMANDS: usize = 64;
-/// Bytes in one entry; a single command may be longer.
+/// The size limit for batching commands into one entry; a single command may exceed it.
 pub const ENTRY_BYTES: usize = 1 << 20;
-/// Accounting rows that the commands of one entry make together.
+/// The maximum number of accounting rows that the commands batched into one entry create.
 pub const ENTRY_ROWS: usize = 16_384;
 
-/// A command and its bytes.
+/// A command that has not been proposed yet, with its attached bodies.
 #[derive(Clone, Debug)]
 pub struct Draft {
     command: proto::Command,
     bodies: Vec<Bytes>,
-    /// Bytes of the command and its bodies, roughly.
+    /// The approximate size of the command and its bodies.
     pub size_bytes: usize,
-    /// Accounting rows that it makes.
+    /// The number of accounting rows that the command creates.
     pub rows: usize,
-    /// May only be proposed by the leader of this term.
+    /// If set, only the leader of this term may propose the command.
     pub term: Option<u64>,
-    /// In which format another node made it; 0 when it was made here.
+    /// The format version in which another node encoded the command; 0 if this node created it.
     pub format: u32,
 }
 
@@ -49,7 +49,7 @@ impl Draft {
         Self { command, bodies, size_bytes: size, rows, term: None, format: 0 }
     }
 
-    /// One that comes from another node.
+    /// Rebuilds a draft that another node has forwarded.
     pub fn from_parts(
         command: proto::Command,
         bodies: Vec<Bytes>,
@@ -61,38 +61,40 @@ impl Draft {
         Self { command, bodies, size_bytes: size, rows, term, format }
     }
 
-    /// What goes to another node: the command, and the bytes beside it.
+    /// Returns the command and its bodies, for forwarding to another node.
     pub fn parts(&self) -> (&proto::Command, &[Bytes]) {
         (&self.command, &self.bodies)
     }
 
-    /// Can an entry with this command be replicated and applied? The rows of an entry are numbered
-    /// with 16 bits.
+    /// Whether an entry with this command can be replicated and applied. The accounting rows of an
+    /// entry are numbered with 16 bits.
     pub const fn fits_an_entry(&self) -> bool {
         self.size_bytes <= MAX_ENTRY_BYTES && self.rows < u16::MAX as usize
     }
 
-    /// The same, only in this term.
+    /// Restricts the draft to being proposed in `term`.
     pub const fn in_term(mut self, term: u64) -> Self {
         self.term = Some(term);
         self
     }
 
-    /// Stores a message. Its bytes are in the `pieces` that were stored before, or come with it.
+    /// A command that stores a message. The body is attached, unless `pieces` refers to chunks that
+    /// were stored earlier.
     pub fn submit(submission: &Submission, pieces: Option<Vec<proto::BodyRef>>) -> Self {
         let (body, bodies) = place_body(&submission.body, pieces);
         let submit = codec::submit(submission, body);
         Self::new(proto::command::Kind::Submit(submit), bodies, submission.records.len())
     }
 
-    /// Stores a piece of a long body.
+    /// A command that stores one chunk of a large body.
     pub fn chunk(id: MessageId, piece: Bytes) -> Self {
         let (mut body, bodies) = place_body(&piece, None);
         let chunk = proto::Chunk { message_id: codec::message_id(id), body: body.pop() };
         Self::new(proto::command::Kind::Chunk(chunk), bodies, 0)
     }
 
-    /// Records an attempt; `pieces` belong to the mail that is stored with it.
+    /// A command that records delivery results; `pieces` are the chunks of the mail (such as a DSN)
+    /// that is stored with them.
     pub fn report(report: &Report, pieces: Option<Vec<proto::BodyRef>>) -> Self {
         let (mut bodies, mut rows) = (Vec::new(), report.results.len());
         let notice = report.with_results().map(|notice| {
@@ -105,13 +107,13 @@ impl Draft {
         Self::new(proto::command::Kind::Report(report), bodies, rows)
     }
 
-    /// Records rows that belong to no message.
+    /// A command that adds accounting rows that belong to no message.
     pub fn records(records: &[Record]) -> Self {
         let rows = proto::Records { records: records.iter().map(codec::record).collect() };
         Self::new(proto::command::Kind::Records(rows), Vec::new(), records.len())
     }
 
-    /// Does what an operator asks.
+    /// A command that deletes, reschedules or holds recipients for an operator.
     pub fn operation(operation: &Operation) -> Self {
         let rows = match operation {
             Operation::Delete { targets } => targets.len(),
@@ -121,36 +123,37 @@ impl Draft {
         Self::new(kind, Vec::new(), rows)
     }
 
-    /// Drops rows that the collector has.
+    /// A command that deletes the outbox rows that the collector has stored.
     pub fn acknowledge(upto: OutboxPosition) -> Self {
         let ack = proto::OutboxAck { index: upto.index, n: upto.n.into() };
         Self::new(proto::command::Kind::OutboxAck(ack), Vec::new(), 0)
     }
 
-    /// Changes a switch.
+    /// A command that changes the pause rules.
     pub fn switch(change: &SwitchChange) -> Self {
         let kind = proto::command::Kind::SwitchChange(codec::switch_change(change));
         Self::new(kind, Vec::new(), 0)
     }
 
-    /// Changes what is known of the cluster.
+    /// A command that changes the cluster metadata.
     pub fn cluster(change: &Change) -> Self {
         Self::new(proto::command::Kind::Cluster(change.0.clone()), Vec::new(), 0)
     }
 
-    /// Notes attempts of `node` in one term whose results are not known.
+    /// A command that marks attempts made by `node` in one term as having unknown results.
     pub fn mark_unknown(node: NodeId, term: u64, dots: &[FinalDot]) -> Self {
         let kind = proto::command::Kind::MarkUnknown(codec::mark_unknown(node, term, dots));
         Self::new(kind, Vec::new(), 0)
     }
 
-    /// Forgets tokens and unclaimed pieces.
+    /// A command that expires deduplication keys and unclaimed chunks.
     pub fn expire(before: Timestamp) -> Self {
         let kind = proto::command::Kind::Expire(proto::Expire { before: before.0 });
         Self::new(kind, Vec::new(), 0)
     }
 
-    /// May it be proposed again when it is not known whether it was committed?
+    /// Whether the command is idempotent, so that it can be proposed again when it is unknown
+    /// whether it was committed.
     pub const fn is_repeatable(&self) -> bool {
         use proto::cluster_change::Kind as ClusterKind;
         use proto::command::Kind;
@@ -163,7 +166,8 @@ impl Draft {
                 | Kind::MarkUnknown(_)
                 | Kind::Expire(_),
             ) => true,
-            // Of other changes of the cluster, the second might be refused because the first was done.
+            // Other cluster changes are not idempotent: a retry might be refused because the first
+            // attempt was applied.
             Some(Kind::Cluster(change)) => matches!(
                 &change.kind,
                 Some(
@@ -174,14 +178,14 @@ impl Draft {
                         | ClusterKind::SetReplicationFactor(_)
                 )
             ),
-            // A report would count the attempt twice, a record would be a second row, and the index
-            // of a piece is that of its first entry.
+            // Repeating a result would count the attempt twice, repeating a record would duplicate
+            // the row, and a chunk is identified by the index of its first entry.
             Some(Kind::Report(_) | Kind::Records(_) | Kind::Chunk(_)) | None => false,
         }
     }
 }
 
-/// The references of a command to its body, and the bytes that come with the command.
+/// Returns a command's body references, and the body data to attach to the command.
 fn place_body(
     body: &Bytes,
     pieces: Option<Vec<proto::BodyRef>>,
@@ -195,8 +199,9 @@ fn place_body(
     }
 }
 
-/// Makes one entry of several commands, in `format` or in the newest of theirs: the node that made
-/// one may have heard of a new level before this one. The drafts are as good as before afterwards.
+/// Encodes several commands as one entry. The entry uses `format`, or a draft's format if that is
+/// newer: the node that created the draft may have learned of a format upgrade before this one. The
+/// drafts remain usable afterwards.
 pub fn entry<'a>(
     format: u32,
     proposed_at: Timestamp,
@@ -214,7 +219,7 @@ pub fn entry<'a>(
             body.part = part;
         }
         bodies.extend(draft.bodies.iter().cloned());
-        // Commands are long, so they are lent and not copied.
+        // Commands are large, so they are moved into the entry and back instead of being cloned.
         entry.commands.push(std::mem::take(&mut draft.command));
     }
     let payload = entry.encode_to_vec().into();
@@ -224,7 +229,7 @@ pub fn entry<'a>(
     Proposal { format, payload, bodies }
 }
 
-/// References of a command to bytes that come with it.
+/// The command's references to the bodies that are attached to it.
 fn own_bodies(command: &mut proto::Command) -> impl Iterator<Item = &mut proto::BodyRef> {
     use proto::command::Kind;
     let bodies: &mut [proto::BodyRef] = match &mut command.kind {
@@ -248,19 +253,19 @@ fn own_bodies(command: &mut proto::Command) -> impl Iterator<Item = &mut proto::
     bodies.iter_mut().filter(|body| body.index == 0)
 }
 
-/// What is proposed to a group.
+/// The content of a normal log entry, as proposed to a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Proposal {
-    /// In which format the payload is.
+    /// The format version of the payload.
     pub format: u32,
-    /// What the machine reads.
+    /// The encoded commands for the state machine.
     pub payload: Bytes,
-    /// Parts of message bodies, kept apart from the log.
+    /// Parts of message bodies, stored separately from the log record.
     pub bodies: Vec<Bytes>,
 }
 
 impl Proposal {
-    /// Bytes of memory and log that it takes, roughly.
+    /// The approximate size of the proposal in memory and in the log.
     pub fn size_bytes(&self) -> usize {
         self.payload.len() + self.bodies.iter().map(Bytes::len).sum::<usize>()
     }

@@ -1,7 +1,7 @@
-//! The damaged files that a node has found, for its log, `status` and metrics.
+//! A registry of the damaged files that a node has found, for its log, `status` and metrics.
 //!
 //! The store, accounting and the identity files all report here. A record stays for a day after its
-//! repair, so that an alert can fire even when the repair is faster than a scrape.
+//! repair, so that an alert can fire even when the repair is faster than a metrics scrape.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ const MAX_RECORDS: usize = 100;
 /// How long a record is shown after its repair.
 const SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 
-/// What a file holds.
+/// The kind of a damaged file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
     /// A write-ahead log of the store.
@@ -24,7 +24,7 @@ pub enum FileKind {
     Table,
     /// A blob file of the store, which holds message bodies.
     Blob,
-    /// A file that says which files make up the store, or how far it was written.
+    /// A file that lists the files of the store, or records how far the store was written.
     Manifest,
     /// An accounting file, or the checkpoint of these files.
     Accounting,
@@ -33,7 +33,7 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    /// Its name in `status` and in metrics.
+    /// The name of this kind in `status` and in metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -47,19 +47,19 @@ impl FileKind {
     }
 }
 
-/// How far the repair of a file has come.
+/// The repair state of a damaged file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repair {
-    /// The node is getting a good copy.
+    /// The node is fetching an intact copy.
     Pending,
-    /// The node has a good copy of everything that the file held.
+    /// The node has an intact copy of everything that the file held.
     Done,
-    /// No good copy exists; the damaged part is lost.
+    /// No intact copy exists; the damaged data is lost.
     Impossible,
 }
 
 impl Repair {
-    /// Its name in `status` and in metrics.
+    /// The name of this state in `status` and in metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -73,15 +73,15 @@ impl Repair {
 /// A file that is missing, truncated or corrupt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// What the file holds.
+    /// The kind of file.
     pub kind: FileKind,
-    /// The file.
+    /// The path of the file.
     pub path: PathBuf,
-    /// What is wrong with it.
+    /// A description of the damage.
     pub problem: String,
-    /// How far its repair has come.
+    /// The repair state.
     pub repair: Repair,
-    /// When it was found, or when its repair ended.
+    /// When the damage was found, or when its repair ended.
     pub changed_at: Timestamp,
 }
 
@@ -113,14 +113,14 @@ impl DamageLog {
         });
     }
 
-    /// Records and logs that the node has a good copy of what the file held.
+    /// Records and logs that the node has an intact copy of the file's data again.
     pub fn repaired(&self, path: &Path) {
         if self.end(path, Repair::Done) {
             tracing::info!("the damage in {} is repaired", path.display());
         }
     }
 
-    /// Records and logs that no good copy exists.
+    /// Records and logs that no intact copy exists.
     pub fn lost(&self, path: &Path) {
         if self.end(path, Repair::Impossible) {
             tracing::error!("the damage in {} cannot be repaired: no good copy", path.display());
@@ -136,7 +136,7 @@ impl DamageLog {
         true
     }
 
-    /// How far the repair of a file has come; none when it is not known to be damaged.
+    /// The repair state of a file; `None` if it is not known to be damaged.
     #[must_use]
     pub fn state(&self, path: &Path) -> Option<Repair> {
         self.0.lock().iter().find(|known| known.path == path).map(|known| known.repair)
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_has_one_record_and_a_loss_stays_a_loss() {
+    fn a_file_has_one_record_and_a_loss_is_final() {
         let (log, path) = (DamageLog::default(), Path::new("000012.blob"));
         log.found(FileKind::Blob, path, "checksum mismatch");
         log.found(FileKind::Blob, path, "checksum mismatch");
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn repaired_records_make_room_first() {
+    fn repaired_records_are_evicted_first() {
         let log = DamageLog::default();
         let path = |n: usize| PathBuf::from(format!("{n}.sst"));
         (0..MAX_RECORDS).for_each(|n| log.found(FileKind::Table, &path(n), "missing"));

@@ -1,27 +1,27 @@
-//! Formats: versions of what nodes keep on disk and send to each other.
+//! Format versioning of the data that nodes store and exchange.
 //!
-//! Every entry says in which format it is, and every state which is the newest in it. A program
-//! reads a range of them and writes the one that the cluster has agreed on, its level. What it does
-//! not read it never guesses at: the node stops instead.
+//! Every log entry records its format, and every state records the newest format that it contains.
+//! A binary reads a range of formats and writes the one that the cluster has agreed on, the cluster
+//! level. A node that meets an unsupported format stops instead of guessing.
 
 use std::fmt;
 
-/// The oldest format that this program reads.
+/// The oldest format that this version can read.
 pub const OLDEST_FORMAT: u32 = 1;
-/// The newest one. The feature `next-format` makes a program that is one ahead, for the test that
-/// upgrades a running cluster.
+/// The newest format that this version can read. The `next-format` feature builds a binary that is
+/// one format ahead, for the rolling upgrade test.
 pub const FORMAT: u32 = if cfg!(feature = "next-format") { 3 } else { 2 };
 
-/// A range of formats.
+/// An inclusive range of format versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Formats {
-    /// From this one on.
+    /// The oldest format in the range.
     pub oldest: u32,
-    /// Up to this one.
+    /// The newest format in the range.
     pub newest: u32,
 }
 
-/// What this program reads.
+/// The formats that this version can read.
 pub const FORMATS: Formats = Formats { oldest: OLDEST_FORMAT, newest: FORMAT };
 
 impl fmt::Display for Formats {
@@ -33,7 +33,7 @@ impl fmt::Display for Formats {
     }
 }
 
-/// Something is in a format that this program does not read.
+/// Some data is in a format that this version cannot read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{what} is in format {found}, and mtad {} reads {reads}: {}",
@@ -41,11 +41,11 @@ impl fmt::Display for Formats {
     advice(*found, *reads)
 )]
 pub struct UnknownFormat {
-    /// What, for operators.
+    /// A description of the data, for operators.
     pub what: String,
-    /// Its format.
+    /// The format of the data.
     pub found: u32,
-    /// What this program reads.
+    /// The formats that this version can read.
     pub reads: Formats,
 }
 
@@ -58,11 +58,12 @@ fn advice(found: u32, reads: Formats) -> &'static str {
 }
 
 impl Formats {
-    /// Is `what` in one of them? 0, from before formats were noted, means 1.
+    /// Checks that `found`, the format of `what`, is in this range. Data written before formats
+    /// were recorded has 0, which means 1.
     ///
     /// # Errors
     ///
-    /// When it is not.
+    /// Fails if the format is outside the range.
     pub fn check(self, found: u32, what: impl FnOnce() -> String) -> Result<(), UnknownFormat> {
         let found = found.max(1);
         if (self.oldest..=self.newest).contains(&found) {
@@ -71,8 +72,8 @@ impl Formats {
         Err(UnknownFormat { what: what(), found, reads: self })
     }
 
-    /// The one to write in a cluster of this level. A node that knows of no cluster begins with
-    /// its oldest.
+    /// The format to write in a cluster of this level. A node that does not know the level yet uses
+    /// its oldest format.
     pub fn to_write(self, level: u32) -> u32 {
         level.clamp(self.oldest, self.newest)
     }
@@ -83,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_is_read_and_the_rest_refused_with_advice() {
+    fn formats_outside_the_range_are_refused_with_advice() {
         let reads = Formats { oldest: 2, newest: 3 };
         for (found, expected) in [
             (0, Err("p0 is in format 1, and mtad V reads formats 2 to 3: an older mtad")),
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_what_the_cluster_agreed_on() {
+    fn the_written_format_follows_the_cluster_level() {
         let reads = Formats { oldest: 2, newest: 3 };
         for (level, written) in [(0, 2), (2, 2), (3, 3), (4, 3)] {
             assert_eq!(reads.to_write(level), written, "{level}");
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_words() {
+    fn a_range_is_displayed_as_text() {
         assert_eq!(Formats { oldest: 1, newest: 1 }.to_string(), "format 1");
         assert_eq!(Formats { oldest: 1, newest: 2 }.to_string(), "formats 1 to 2");
     }

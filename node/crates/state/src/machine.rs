@@ -1,8 +1,9 @@
-//! What a Raft group applies its committed entries to.
+//! The state machine interface to which a Raft group applies its committed entries.
 //!
-//! A [`Machine`] decides what an entry changes; the store keeps the changes together with the
-//! applied position in one batch. Every replica applies the same entries in the same order, so a
-//! machine reads nothing but the entry and the [`View`]: no clock, no randomness, no file.
+//! The state machine decides what an entry changes; the store writes those changes and the applied
+//! index in one batch. Every replica applies the same entries in the same order, so a state machine
+//! must be deterministic: it reads only the entry and the [`View`], never a clock, a random source
+//! or a file.
 
 use std::sync::Arc;
 
@@ -11,20 +12,21 @@ use convoy_base::id::{GroupId, Locator};
 
 use crate::format::UnknownFormat;
 
-/// A table of a group. Keys are the machine's own; the store puts group and epoch before them.
+/// A table in a group's state. The state machine chooses the keys; the store prefixes them with
+/// group and epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Table {
-    /// Small things: counters, positions, switches.
+    /// Small records, such as counters, positions and pause rules.
     State,
-    /// Messages without their bytes.
+    /// Messages, without their bodies.
     Message,
     /// Open recipients.
     Recipient,
-    /// Recipients by queue and time.
+    /// The due index: recipients by queue and due time.
     Due,
     /// Accounting rows that the collector does not have yet.
     Outbox,
-    /// Tokens by which repeated commands are recognised.
+    /// Deduplication keys, by which repeated commands are recognised.
     Token,
 }
 
@@ -34,7 +36,7 @@ impl Table {
         [Self::State, Self::Message, Self::Recipient, Self::Due, Self::Outbox, Self::Token];
 }
 
-/// Why a group cannot go on. There is no way back: the node stops.
+/// A fatal state machine error. There is no recovery: the node stops.
 #[derive(Debug, thiserror::Error)]
 pub enum MachineError {
     /// The database failed.
@@ -43,13 +45,13 @@ pub enum MachineError {
     /// An entry or a row cannot be read, or an invariant of the state does not hold.
     #[error("state is inconsistent: {0}")]
     Inconsistent(String),
-    /// It is in a format that this program does not read.
+    /// The data is in a format that this version cannot read.
     #[error(transparent)]
     Format(#[from] UnknownFormat),
-    /// A file of the machine's own failed.
+    /// An I/O error on one of the state machine's own files.
     #[error("{context}: {source}")]
     Io {
-        /// What was being done, with the file's name.
+        /// The operation that failed, including the file name.
         context: String,
         /// The system's error.
         source: std::io::Error,
@@ -59,13 +61,13 @@ pub enum MachineError {
 /// A row of a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// The machine's key.
+    /// The key, without the store's prefix.
     pub key: Vec<u8>,
-    /// The machine's value.
+    /// The value.
     pub value: Vec<u8>,
 }
 
-/// The state of a group as a machine reads it, changes of this batch included.
+/// Read access to a group's state, including the changes of the current batch.
 pub trait View {
     /// The value of `key`.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, MachineError>;
@@ -93,26 +95,27 @@ pub trait View {
     }
 }
 
-/// The state of a group as a machine changes it. Nothing is written before the batch ends.
+/// Write access to a group's state. Nothing is written before the batch ends.
 pub trait Changes: View {
-    /// Sets `key`, which is not there. Cheaper than `put`: what is removed soon is never written.
+    /// Sets `key`, which must not exist. Cheaper than `put`, because a row that is deleted soon
+    /// afterwards is never written to disk.
     fn insert(&mut self, table: Table, key: Vec<u8>, value: Vec<u8>);
 
     /// Sets `key`.
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]);
 
-    /// Removes `key`, if it is there.
+    /// Removes `key`, if it exists.
     fn delete(&mut self, table: Table, key: &[u8]);
 
     /// Removes rows with `from <= key < to`.
     fn delete_range(&mut self, table: Table, from: &[u8], to: &[u8]);
 
-    /// Says that nothing needs this part of a body any more. The store drops it when the log does
-    /// not need it either.
+    /// Declares that the state no longer needs this body part. The store deletes it once the log
+    /// does not need it either.
     fn release_body(&mut self, part: BodyPart);
 }
 
-/// A part of a body: the entry that carried it, and its number therein.
+/// Identifies a body part by the log entry that carried it and its number within that entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BodyPart {
     /// Index of the entry.
@@ -126,134 +129,136 @@ pub struct BodyPart {
 pub struct Committed {
     /// The group.
     pub group: GroupId,
-    /// Position in the log; grows, with holes (blank and membership entries are not shown).
+    /// The log index. Indexes increase but have gaps, because blank and membership entries are not
+    /// passed on.
     pub index: u64,
     /// Term of the leader that proposed it.
     pub term: u64,
-    /// The format of the payload. A machine writes what is new in a format only for such entries.
+    /// The format of the payload. A state machine may write data introduced by a format only for
+    /// entries in that format.
     pub format: u32,
-    /// What was proposed.
+    /// The proposed commands, encoded.
     pub payload: Bytes,
-    /// The body parts that came with it.
+    /// The body parts attached to the entry.
     pub bodies: Vec<Bytes>,
 }
 
-/// What a command of an entry did, for the proposer that waits for it.
+/// The result of applying one command, returned to the waiting proposer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Done; there is nothing to tell.
+    /// The command succeeded and has no further result.
     Done,
-    /// A message was stored here.
+    /// A message was stored at this locator.
     Stored(Locator),
-    /// The message had been stored before, here.
+    /// The message is a duplicate of the one stored at this locator.
     Repeated(Locator),
-    /// This number of recipients changed, or this number of old rows was forgotten.
+    /// The number of recipients changed, or of rows expired.
     Changed(u64),
-    /// A new thing has this number.
+    /// A number produced by the command, such as a new node id or configuration version.
     Number(u64),
-    /// A piece of a body was stored here.
+    /// A chunk of a body was stored as this part.
     Piece(BodyPart),
-    /// Nothing was done: what the command builds on is gone.
+    /// The command had no effect, because its precondition does not hold.
     Refused,
 }
 
-/// What becomes of a group's committed entries.
+/// A replicated state machine, which applies a group's committed entries.
 ///
-/// All methods are called on the group's own applier thread, one at a time. They may block on
-/// files, and on nothing else.
+/// All methods are called on the group's own applier thread, one at a time. They may block on file
+/// I/O, but on nothing else.
 pub trait Machine: Send + 'static {
-    /// The state is open: at start, and again after a snapshot has replaced it. Rebuilds what the
-    /// machine keeps in memory, and brings its own files in line with the state.
+    /// Called at startup, and again after a snapshot has replaced the state. Rebuilds the in-memory
+    /// data and brings the state machine's own files in line with the state.
     fn opened(&mut self, view: &dyn View) -> Result<(), MachineError>;
 
-    /// Applies one entry. Deterministic: the same entry on the same state makes the same changes
-    /// on every replica. After a crash the last entries are applied again to the state as it was
-    /// before them. The answers are one per command, in order; a machine without commands gives
-    /// none.
+    /// Applies one entry and returns one result per command, in order; a state machine without
+    /// commands returns none. It must be deterministic: the same entry on the same state makes the
+    /// same changes on every replica. After a crash, the last entries are applied again to the
+    /// state that preceded them.
     fn apply(
         &mut self,
         entry: &Committed,
         changes: &mut dyn Changes,
     ) -> Result<Vec<Answer>, MachineError>;
 
-    /// May changes wait in memory for a moment before they are written? Who reads the state sees
-    /// them at once.
+    /// Whether changes may be buffered in memory briefly before they are written. Readers see them
+    /// immediately in either case.
     fn may_wait(&self) -> bool {
         false
     }
 
-    /// Changes are about to be written, or the log to be removed: the entries so far are not applied
-    /// again after that. What the machine keeps in files of its own has to be on stable storage when
-    /// it returns.
+    /// Called before changes are written or the log is purged, after which the entries so far are
+    /// never applied again. The state machine's own files must be on stable storage when it
+    /// returns.
     fn settle(&mut self) -> Result<(), MachineError> {
         Ok(())
     }
 
-    /// The changes of all entries applied since the last call can be read, and are written unless
-    /// they may wait (not synced: they may be lost in a crash, and the entries are then applied
-    /// again). Called before proposers are told that their entries are applied.
+    /// Called when the changes of all entries applied since the last call are readable, and written
+    /// unless they may be buffered. They are not synced: a crash may lose them, and the entries are
+    /// then applied again. Proposers are notified only after this call.
     fn written(&mut self) -> Result<(), MachineError>;
 
-    /// How the store finds the bodies that the state still needs.
+    /// Returns the function with which the store finds the bodies that the state still needs.
     fn live_bodies(&self) -> LiveBodies;
 
-    /// How snapshots get the machine's own files; a machine without files gives none.
+    /// Gives snapshots access to the state machine's own files; `None` if it has none.
     fn files(&self) -> Option<Arc<dyn Files>> {
         None
     }
 
-    /// Files that have come with a snapshot, all of them, take the place of the machine's own. On
-    /// stable storage when it returns. Called before the state of the snapshot takes the place of
-    /// the old one: a crash in between leaves the files ahead of the state. Does nothing when none
-    /// have come.
+    /// Replaces the state machine's own files with the complete set received in a snapshot, and
+    /// syncs them. Called before the snapshot's state replaces the old one, so a crash in between
+    /// leaves the files ahead of the state. Does nothing if no files were received.
     fn install_files(&mut self) -> Result<(), MachineError> {
         Ok(())
     }
 }
 
-/// A run of bytes of one of a machine's own files.
+/// A byte range of one of a state machine's own files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilePart {
     /// The file's name in the snapshot; not a path.
     pub name: String,
-    /// Bytes of the file before these.
+    /// The offset of this range in the file.
     pub offset: u64,
-    /// What follows there; nothing only for an empty file.
+    /// The data; empty only for an empty file.
     pub bytes: Bytes,
 }
 
-/// A machine's own files, as snapshots see them. Methods are called on other threads than the
-/// machine's, while it goes on. They block.
+/// Snapshot access to a state machine's own files. The methods block, and are called from other
+/// threads while the state machine keeps running.
 pub trait Files: Send + Sync + 'static {
-    /// Takes hold of the files as they are now. They hold all entries of any state that was
-    /// written before, and perhaps more. Not all of that has to be on stable storage.
+    /// Captures the files in their current state. They contain at least all entries of any state
+    /// written earlier, though not necessarily on stable storage.
     fn hold(&self) -> Result<Box<dyn HeldFiles>, MachineError>;
 
-    /// Begins to receive files beside the machine's own. What an earlier snapshot left there goes.
+    /// Starts receiving files alongside the current ones. Leftovers of an earlier snapshot are
+    /// deleted.
     fn receive(&self) -> Result<Box<dyn ReceivedFiles>, MachineError>;
 }
 
-/// Files on their way out. They do not change, whatever the machine does meanwhile.
+/// The files of an outgoing snapshot. They stay unchanged while the state machine keeps running.
 pub trait HeldFiles: Send {
-    /// The next run of at most `limit` bytes; `None` after the last.
+    /// Returns the next range of at most `limit` bytes; `None` after the last.
     fn next_part(&mut self, limit: usize) -> Result<Option<FilePart>, MachineError>;
 }
 
-/// Files on their way in. Dropping them removes what was not installed.
+/// The files of an incoming snapshot. Dropping this value deletes any that were not installed.
 pub trait ReceivedFiles: Send {
-    /// Writes a run. Runs of a file come in order.
+    /// Writes a byte range. The ranges of a file arrive in order.
     fn write(&mut self, part: &FilePart) -> Result<(), MachineError>;
 
-    /// All runs have come; an error when some are missing. On stable storage when it returns. May
-    /// be called again.
+    /// Completes the transfer and syncs the files; fails if any range is missing. May be called
+    /// more than once.
     fn complete(&mut self) -> Result<(), MachineError>;
 }
 
-/// Lists the parts of bodies from entries `after < index <= upto` that a state still needs, in
-/// order. Reads nothing but the view: the store also asks it about snapshots, on other threads.
+/// Lists, in order, the body parts from entries `after < index <= upto` that a state still needs.
+/// It must read only the view, because the store also calls it for snapshots, on other threads.
 pub type LiveBodies = fn(&dyn View, after: u64, upto: u64) -> Result<Vec<BodyPart>, MachineError>;
 
-/// For machines whose entries carry no bodies.
+/// The `LiveBodies` function for state machines whose entries carry no bodies.
 pub fn no_bodies(_: &dyn View, _: u64, _: u64) -> Result<Vec<BodyPart>, MachineError> {
     Ok(Vec::new())
 }
@@ -267,7 +272,7 @@ mod memory {
 
     use super::{BodyPart, Changes, MachineError, Row, Table, View};
 
-    /// The state of a group in memory, for tests of machines. Changes take effect at once.
+    /// An in-memory group state for testing state machines. Changes take effect immediately.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct Memory {
         pub(crate) rows: BTreeMap<(Table, Vec<u8>), Vec<u8>>,

@@ -1,4 +1,4 @@
-//! What goes into the queue and comes out of it: the values that the four doors exchange.
+//! The queue's data model: the values that callers pass to and receive from its interface traits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -9,18 +9,18 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, NodeId, QueueName};
 use convoy_message::{Class, Envelope, Outcome, Outcomes, Record};
 
-/// A received message on its way in.
+/// A received message to be stored.
 #[derive(Clone, Debug)]
 pub struct Submission {
-    /// Everything but the bytes.
+    /// The envelope and other metadata.
     pub envelope: Envelope,
     /// The message as it will be sent: CRLF line ends, not dot-stuffed, trace headers included.
     pub body: Bytes,
-    /// Accounting records of the reception (`r`), written with the message.
+    /// The receipt accounting records (type `r`), written with the message.
     pub records: Vec<Record>,
 }
 
-/// Where an accepted message stands.
+/// The result of a successful submission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Accepted {
     /// Position in the store.
@@ -32,30 +32,30 @@ pub struct Accepted {
 /// Why a message was not accepted. All but `TooLarge` are temporary for the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
-    /// No leader, or no majority: nothing was stored.
+    /// There is no leader or no quorum; nothing was stored.
     #[error("no quorum")]
     NoQuorum,
-    /// Too much is waiting for commit.
+    /// Too many commands are waiting to be committed.
     #[error("queue is busy")]
     Busy,
     /// The node is stopping.
     #[error("stopping")]
     Stopping,
-    /// No answer within the time allowed; the message may or may not be stored.
+    /// The commit timed out; the message may or may not be stored.
     #[error("no commit within the time allowed")]
     Unknown,
     /// The store failed; the node is about to stop.
     #[error("store failed: {0}")]
     Failed(String),
-    /// Its envelope and accounting rows do not fit into one entry; nothing was stored.
+    /// The envelope and accounting rows do not fit into one entry; nothing was stored.
     #[error("recipients and accounting rows of the message are too large to store")]
     TooLarge,
 }
 
-/// How full the store is; ingress answers `452` on anything but `Normal`.
+/// The queue's backpressure state. Ingress replies `452` in any state but `Normal`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Pressure {
-    /// Accepting.
+    /// Messages are accepted.
     Normal,
     /// Free space on the spool's file system fell below the limit.
     DiskFull {
@@ -64,18 +64,18 @@ pub enum Pressure {
     },
     /// The database delays or stops writes.
     Stalled,
-    /// As many recipients wait here as may (`spool-max-recipients`).
+    /// The number of queued recipients has reached `spool-max-recipients`.
     Crowded {
-        /// How many.
+        /// The number of queued recipients.
         recipients: u64,
     },
-    /// What is accepted here is written by other nodes, too, and these have no room.
+    /// Other nodes, which must also store the mail accepted here, are out of disk space.
     OthersFull(FullNodes),
-    /// The process has more memory than it may. The queue does not know; ingress tells.
+    /// The process exceeds its memory limit. Ingress detects this; the queue does not.
     LowMemory,
 }
 
-/// Nodes whose disks are full, so many that a majority could be lost.
+/// Nodes whose disks are full, in a number that puts a quorum at risk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FullNodes(pub BTreeSet<NodeId>);
 
@@ -86,23 +86,23 @@ impl fmt::Display for FullNodes {
     }
 }
 
-/// A recipient that waits in a queue.
+/// An entry of the due index: a recipient that is scheduled for an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Due {
-    /// When it may be tried.
+    /// The earliest time for the attempt.
     pub at: Timestamp,
-    /// Its message.
+    /// The recipient's message.
     pub locator: Locator,
     /// Number of the recipient in the envelope, from 0.
     pub recipient: u16,
 }
 
-/// Where reading what is due begins.
+/// The position at which a read of the due index starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Start {
-    /// What is due before this is left out.
+    /// Recipients due before this time are skipped.
     pub at: Timestamp,
-    /// Of what is due then, the first message; without one all of it is read.
+    /// The first message to read among those due exactly at `at`; `None` to read all of them.
     pub message: Option<Locator>,
 }
 
@@ -123,7 +123,7 @@ impl From<&Due> for Start {
 pub struct Waiting {
     /// Number of the recipient in the envelope, from 0.
     pub recipient: u16,
-    /// When it may be tried.
+    /// The earliest time for the next attempt.
     pub due: Timestamp,
     /// Attempts so far.
     pub attempts: u32,
@@ -133,34 +133,35 @@ pub struct Waiting {
     pub last: Option<Outcome>,
     /// Held by an operator (`mtactl list --hold`).
     pub held: bool,
-    /// An attempt whose result is not known; nothing was reported since.
+    /// An attempt with an unknown result, if no result has been recorded since.
     pub unknown: Option<UnknownAttempt>,
 }
 
-/// An attempt that may have been delivered: its sender ended between the final dot and the report.
+/// An attempt that may have succeeded: the sending node failed between the final dot and recording
+/// the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnknownAttempt {
-    /// The node that sent.
+    /// The node that made the attempt.
     pub node: NodeId,
-    /// The term in which it led.
+    /// The term in which that node was leader.
     pub term: u64,
-    /// When it sent the final dot.
+    /// When the final dot was sent.
     pub at: Timestamp,
     /// How many such attempts the recipient has had; 0 at cluster level 1, which keeps no count.
     pub count: u32,
 }
 
-/// A transaction at its final dot: from here until the report is committed, only its sender knows
-/// whether the server took the message.
+/// An SMTP transaction at its final dot. From then until the result is committed, only the sending
+/// node knows whether the server accepted the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FinalDot {
     /// The message.
     pub locator: Locator,
-    /// The term in which the sender leads.
+    /// The term in which the sending node is leader.
     pub term: u64,
-    /// When.
+    /// When the final dot was sent.
     pub at: Timestamp,
-    /// Numbers of the recipients, with the attempts that were made before.
+    /// The recipient numbers, each with its number of previous attempts.
     pub recipients: Vec<(u16, u32)>,
 }
 
@@ -169,66 +170,67 @@ pub struct FinalDot {
 pub struct Stored {
     /// Position in the store.
     pub locator: Locator,
-    /// Everything but the bytes.
+    /// The envelope and other metadata.
     pub envelope: Envelope,
     /// The open recipients, by number.
     pub waiting: Vec<Waiting>,
 }
 
-/// A message as loaded for an attempt.
+/// A message with its body, as loaded for an attempt.
 #[derive(Clone, Debug)]
 pub struct Whole {
-    /// Its envelope and open recipients.
+    /// The envelope and open recipients.
     pub stored: Stored,
-    /// Its bytes; none when they are more than were asked for, or have a [`BodyFault`].
+    /// The body; `None` if it exceeds the requested size or has a [`BodyFault`].
     pub body: Option<Bytes>,
 }
 
 /// Why the body of a queued message cannot be read on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyFault {
-    /// The local copy is damaged, and another replica may still have a good one.
+    /// The local copy is damaged, but another replica may still have an intact one.
     Unavailable,
-    /// No good copy exists.
+    /// No intact copy exists.
     Lost,
 }
 
-/// What an attempt did to one message.
+/// The results of one delivery attempt for one message.
 #[derive(Clone, Debug)]
 pub struct Report {
     /// The message.
     pub locator: Locator,
-    /// Recipients with their results. A recipient that is finished already is skipped, and with it
-    /// its record: repeating a report changes nothing.
+    /// The result for each recipient. A recipient that is already finished is skipped together with
+    /// its accounting record, so repeating a final result changes nothing.
     pub results: Vec<RecipientResult>,
-    /// A notice to the sender that these results cause. Stored in the same entry, unless every
-    /// result was skipped.
+    /// The DSN that these results cause. It is stored in the same entry, unless every result was
+    /// skipped.
     pub notice: Option<Submission>,
-    /// A copy of what was delivered. It takes the place of the notice in the entry, and the notice is
-    /// stored before: one that is stored twice is known by its id.
+    /// A copy of the delivered message. It takes the DSN's place in the entry, and the DSN is
+    /// stored beforehand; a DSN that is submitted twice is deduplicated by its id.
     pub copy: Option<Submission>,
 }
 
 impl Report {
-    /// Results that cause no mail.
+    /// Creates results without a DSN or copy.
     #[must_use]
     pub const fn of(locator: Locator, results: Vec<RecipientResult>) -> Self {
         Self { locator, results, notice: None, copy: None }
     }
 
-    /// What became of the recipients. Who was moved, or only has to wait longer, was not refused.
+    /// Counts the recipients by outcome. A recipient that was only moved or rescheduled, without an
+    /// attempt, does not count as deferred.
     #[must_use]
     pub fn outcomes(&self) -> Outcomes {
         self.results.iter().map(RecipientResult::outcomes).sum()
     }
 
-    /// The mail that is stored with the results.
+    /// The mail (copy or DSN) that is stored in the same entry as the results.
     #[must_use]
     pub fn with_results(&self) -> Option<&Submission> {
         self.copy.as_ref().or(self.notice.as_ref())
     }
 
-    /// The mail that is stored before them.
+    /// The DSN that must be stored before the results, if a copy takes its place in the entry.
     #[must_use]
     pub fn before_results(&self) -> Option<&Submission> {
         self.notice.as_ref().filter(|_| self.copy.is_some())
@@ -242,18 +244,19 @@ pub struct RecipientResult {
     pub recipient: u16,
     /// What happened. `Class::Deferred` keeps the recipient, the other classes finish it.
     pub outcome: Outcome,
-    /// For a deferred recipient: when to try again.
+    /// For a deferred recipient: when to retry.
     pub next_due: Timestamp,
-    /// True when the attempt reached the recipient's own transaction, so that it counts.
+    /// Whether the attempt got as far as this recipient's SMTP transaction, and so counts as an
+    /// attempt.
     pub counts_as_attempt: bool,
-    /// For a deferred recipient: the queue in which it waits from now on, if that is another one.
+    /// For a deferred recipient: the queue to move it to, if any.
     pub moved_to: Option<QueueName>,
-    /// The accounting row (`d`, `b`, `t`) as `codec` writes it, when some accounting file wants one.
+    /// The encoded accounting row (type `d`, `b` or `t`), if any accounting file records that type.
     pub record: Option<Bytes>,
 }
 
 impl RecipientResult {
-    /// What became of the recipient, as [`Report::outcomes`] counts it.
+    /// The recipient's outcome as counters; a deferral counts only if it was an attempt.
     #[must_use]
     pub fn outcomes(&self) -> Outcomes {
         match self.outcome.class {
@@ -266,26 +269,26 @@ impl RecipientResult {
     }
 }
 
-/// What an operator asks of the queue. Takes effect through the log, on all replicas.
+/// An operator command on queued recipients. It is replicated through the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Finish recipients without delivery; rows of type `b` are made by the proposer.
+    /// Finish recipients without delivery. The proposer supplies the accounting rows of type `b`.
     Delete {
-        /// Which.
+        /// The recipients to delete.
         targets: Vec<Target>,
     },
-    /// Make recipients due at once.
+    /// Reschedule recipients, usually to make them due immediately.
     Schedule {
-        /// Which.
+        /// The recipients to reschedule.
         targets: Vec<Target>,
         /// The new due time.
         at: Timestamp,
     },
-    /// Hold recipients or let them go.
+    /// Put recipients on hold, or release them.
     Hold {
-        /// Which.
+        /// The recipients to hold or release.
         targets: Vec<Target>,
-        /// Hold or release.
+        /// True to hold, false to release.
         held: bool,
     },
 }
@@ -301,7 +304,7 @@ pub struct Target {
     pub record: Option<Record>,
 }
 
-/// Switches of the cluster that an operator sets; kept in the `meta` group.
+/// The cluster-wide pause rules set by operators, kept in the meta group.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Switches {
     /// Queue patterns (`domain/vmta` with `*`) that are paused.
@@ -310,57 +313,59 @@ pub struct Switches {
     pub paused_jobs: Vec<String>,
 }
 
-/// Figures of one queue in one partition.
+/// Statistics of one queue in one partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueFigures {
     /// Open recipients.
     pub recipients: u64,
     /// Bytes of their messages, counted once per recipient.
     pub bytes: u64,
-    /// No recipient is due before this; `None` when empty or all are held. After recipients were
-    /// finished or deferred it may be earlier than the earliest due time.
+    /// A lower bound for the earliest due time; `None` if the queue is empty or all recipients are
+    /// held. It can be too early after recipients were finished or deferred.
     pub next_due: Option<Timestamp>,
 }
 
-/// The oldest message of a queue, as far as it was looked at.
+/// The oldest message found in a queue by a possibly partial scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Oldest {
-    /// When it was received.
+    /// When the message was received.
     pub received_at: Timestamp,
-    /// There may be an older one.
+    /// Whether the scan was partial, so that an older message may exist.
     pub may_be_older: bool,
 }
 
-/// How a group stands, as one of its replicas sees it.
+/// The status of a Raft group as seen by one of its replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupFigures {
-    /// Which.
+    /// The group.
     pub group: GroupId,
-    /// The node that leads it, as far as it is known.
+    /// The current leader, if known.
     pub leader: Option<NodeId>,
-    /// Raft's term.
+    /// The current Raft term.
     pub term: u64,
-    /// Members that vote.
+    /// The voting members.
     pub voters: BTreeSet<NodeId>,
-    /// Replicas that do not.
+    /// The non-voting replicas.
     pub learners: BTreeSet<NodeId>,
-    /// Index of the first entry of the log here.
+    /// The index of the first entry in the local log.
     pub first: u64,
-    /// Index of the last entry of the log here.
+    /// The index of the last entry in the local log.
     pub last: u64,
     /// Index up to which entries are known to be committed.
     pub committed: u64,
     /// Index up to which entries are applied here.
     pub applied: u64,
-    /// On the leader: how far the log of each replica is known to be the same.
+    /// On the leader: the index up to which each replica's log is known to match.
     pub matched: BTreeMap<NodeId, u64>,
-    /// On the leader: how long ago each replica was heard of. On others: how long ago the leader was.
+    /// On the leader: the time since each replica last responded. On a follower: the time since it
+    /// last heard from the leader.
     pub heard: BTreeMap<NodeId, Duration>,
-    /// The old and the new voters while they change; empty otherwise. `voters` is their union.
+    /// The old and new voter sets during joint consensus; empty otherwise. `voters` is their union.
     pub joint: Vec<BTreeSet<NodeId>>,
     /// On the leader: the replicas that keep up with its log.
     pub in_sync: Option<InSync>,
-    /// The log has not committed for several seconds, with entries pending or without a quorum.
+    /// Whether the log has not committed for several seconds, with entries pending or without a
+    /// quorum.
     pub stalled: bool,
 }
 
@@ -374,18 +379,18 @@ pub struct InSync {
 }
 
 impl GroupFigures {
-    /// A node that was not heard of for longer is gone: when it led, another one leads by then, unless no
-    /// majority is left.
+    /// A node that is silent for longer than this is considered down. If it was the leader, another
+    /// has been elected by then, unless the quorum is lost.
     pub const SILENCE: Duration = Duration::from_secs(3);
 
-    /// Was this node heard of within `recently`?
+    /// Whether `node` was heard from within `recently`.
     #[must_use]
     pub fn hears(&self, node: NodeId, recently: Duration) -> bool {
         self.heard.get(&node).is_some_and(|since| *since < recently)
     }
 
-    /// Can `me`, which has these figures, have entries of the group committed, by itself or by its
-    /// leader? A leader must have heard from a majority within `recently`.
+    /// Whether the local node `me` can get entries committed, as the leader or through the leader.
+    /// If `me` is the leader, it must have heard from a quorum within `recently`.
     #[must_use]
     pub fn is_at_work(&self, me: NodeId, recently: Duration) -> bool {
         match self.leader {
@@ -395,8 +400,8 @@ impl GroupFigures {
         }
     }
 
-    /// Does somebody lead the group for whom a majority answers, as far as `me` knows? Raft knows the last
-    /// leader until there is a new one.
+    /// Whether the group has a live leader with a quorum, as far as the local node `me` knows. Raft
+    /// by itself reports the last leader until a new one is elected.
     #[must_use]
     pub fn is_led(&self, me: NodeId) -> bool {
         let hears = |leader: NodeId| leader == me || self.hears(leader, Self::SILENCE);
@@ -409,14 +414,15 @@ impl GroupFigures {
         if self.joint.is_empty() { std::slice::from_ref(&self.voters) } else { &self.joint }
     }
 
-    /// False when these are a leader's figures and the replica on `node` does not keep up.
+    /// Whether the replica on `node` is in sync. Only the leader tracks this; on a follower it is
+    /// always true.
     #[must_use]
     pub fn is_in_sync(&self, node: NodeId) -> bool {
         self.in_sync.as_ref().is_none_or(|set| set.nodes.contains(&node))
     }
 
-    /// In-sync voters that `me`, which leads the group, can lose while a majority stays. None for a
-    /// group that has no other.
+    /// How many in-sync voters the group can lose and keep its quorum, as seen by its leader `me`.
+    /// `None` if the group has only one voter.
     #[must_use]
     pub fn spare(&self, me: NodeId, recently: Duration) -> Option<usize> {
         let counts = |node: &&NodeId| {
@@ -434,63 +440,63 @@ impl GroupFigures {
     }
 }
 
-/// How far a group is from where it should be.
+/// The progress of a group towards its target placement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Moved {
-    /// It is there.
+    /// The placement is reached.
     There,
-    /// A step was made.
+    /// A membership change was made; the text describes it.
     Step(String),
-    /// Something must happen first.
+    /// The next change has to wait; the text says what for.
     Waiting(String),
 }
 
-/// Something changed in a queue: it has work that was not there before.
+/// A notification that a queue has new work.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wake {
     /// The partition.
     pub group: GroupId,
     /// The queue.
     pub queue: QueueName,
-    /// Earliest due time of what is new.
+    /// The earliest due time of the new work.
     pub due: Timestamp,
-    /// There is mail among it that was not in the queue before.
+    /// Whether the work includes recipients that were not in the queue before.
     pub is_new: bool,
-    /// All that is new, if that is a few recipients.
+    /// The complete list of new work, if it consists of only a few new recipients.
     pub arrivals: Option<Arrivals>,
 }
 
-/// Recipients that have come into a queue, as they stand among those that wait.
+/// Recipients newly added to a queue, as entries of the due index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arrivals {
     /// The term in which this node led their partition.
     pub term: u64,
-    /// In the order in which they came.
+    /// The recipients, in order of arrival.
     pub rows: Vec<Due>,
 }
 
-/// A row of a partition's outbox on its way to the collector.
+/// An accounting row in a partition's outbox, to be sent to the collector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutboxRow {
-    /// Log index of the entry that made it.
+    /// The log index of the entry that created the row.
     pub index: u64,
-    /// Number within the entry.
+    /// The row's number within that entry.
     pub n: u16,
-    /// What happened: a record as `codec` writes it.
+    /// The encoded accounting record.
     pub record: Bytes,
 }
 
-/// A position in a partition's outbox: rows up to and including it are meant.
+/// A position in a partition's outbox. It covers all rows up to and including that one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OutboxPosition {
-    /// Log index.
+    /// The log index of the entry that created the row.
     pub index: u64,
-    /// Number within the entry.
+    /// The row's number within that entry.
     pub n: u16,
 }
 
-/// How long a message's id is remembered at least, so that it is not stored twice, and how long a piece
-/// of a long body waits for the rest.
+/// The deduplication window: the minimum time for which a message id is remembered. It is also how
+/// long an unclaimed chunk of a large body is kept.
 pub const REMEMBERED: Duration = Duration::from_secs(720);
 
 #[cfg(test)]
@@ -508,7 +514,7 @@ mod tests {
             (5, &[2], Some(1)),
         ] {
             let voters: BTreeSet<NodeId> = (1..=voters).map(NodeId).collect();
-            // Nobody hears himself.
+            // The leader has no last-heard time for itself.
             let others = voters.iter().filter(|node| node.0 > 1);
             let since = |node: &NodeId| {
                 let ago_s = if silent.contains(&node.0) { 4 } else { 1 };

@@ -1,4 +1,4 @@
-//! Values that several tests need.
+//! Test fixtures shared by the queue's tests.
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
@@ -12,7 +12,7 @@ use crate::machine::{
 };
 use crate::model::{RecipientResult, Report, Submission};
 
-/// Keeps the last payload.
+/// A state machine that only stores the payload of the last entry.
 pub struct Last;
 
 impl Machine for Last {

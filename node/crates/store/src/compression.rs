@@ -1,27 +1,30 @@
-//! Payloads of entries, made shorter for disks and for the way to other nodes.
+//! LZ4 compression of entry payloads, to save disk writes and network traffic.
 //!
-//! The commands of an entry have much in common: names of hosts, ciphers, extensions, whole accounting
-//! rows. A packed payload begins with a byte that no protocol buffer begins with, so that one that is
-//! left as it is needs no mark. Bodies travel beside the payload and are never packed.
+//! The commands in an entry are highly redundant: host names, ciphers, extensions, whole accounting
+//! rows. A compressed payload starts with a byte that no protobuf message starts with, so an
+//! uncompressed one needs no marker. Message bodies are carried outside the payload and are never
+//! compressed.
 
 use bytes::Bytes;
 use lz4_flex::block::{compress_into, decompress, get_maximum_output_size};
 
-/// Field 0, which protocol buffers do not have.
+/// The first byte of a compressed payload. It would be field number 0, which protobuf does not
+/// allow.
 const PACKED: u8 = 0;
-/// The mark, and how many bytes the payload has.
+/// The size of the header: the marker byte and the uncompressed length.
 const HEAD: usize = 1 + size_of::<u32>();
-/// A shorter payload is not worth it.
+/// Payloads shorter than this are not worth compressing.
 const WORTH_BYTES: usize = 256;
-/// A payload is never longer. That of a message with very many recipients has some megabytes.
+/// An upper bound for the size of a payload. A message with very many recipients needs a few
+/// megabytes.
 const PAYLOAD_MAX: usize = 256 << 20;
 
-/// A payload that cannot be unpacked.
+/// A payload cannot be decompressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a packed payload is damaged")]
+#[error("a compressed payload is damaged")]
 pub(crate) struct Damaged;
 
-/// Packs a payload if that makes it shorter.
+/// Compresses a payload if that makes it shorter.
 pub(crate) fn pack(payload: Bytes) -> Bytes {
     let Ok(length) = u32::try_from(payload.len()) else { return payload };
     if !(WORTH_BYTES..=PAYLOAD_MAX).contains(&payload.len()) {
@@ -38,7 +41,7 @@ pub(crate) fn pack(payload: Bytes) -> Bytes {
     }
 }
 
-/// The payload as it was before [`pack`].
+/// Restores the original payload, decompressing it if it is compressed.
 pub(crate) fn unpack(payload: &Bytes) -> Result<Bytes, Damaged> {
     if payload.first() != Some(&PACKED) {
         return Ok(payload.clone());
@@ -57,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_repeats_itself_gets_shorter_and_reads_back() {
+    fn a_repetitive_payload_shrinks_and_round_trips() {
         let row = b"\x0a\x0btarget.test\x12\x16TLS_AES_256_GCM_SHA384";
         let payload = Bytes::from(row.repeat(40));
         let packed = pack(payload.clone());
@@ -66,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_short_or_random_stays_as_it_is() {
+    fn short_and_random_payloads_stay_uncompressed() {
         let random: Vec<u8> = std::iter::once(8).chain((0..4000).map(|_| rand::random())).collect();
         for payload in [Bytes::new(), Bytes::from_static(b"\x10\x01"), Bytes::from(random)] {
             assert_eq!(pack(payload.clone()), payload);

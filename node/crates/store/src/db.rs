@@ -1,9 +1,9 @@
-//! One RocksDB for all Raft groups of a node.
+//! The storage engine: one RocksDB database for all Raft groups of a node.
 //!
-//! The database is owned by this module's threads and by nobody else: the [`committer`] writes
-//! logs and votes and syncs them, one [`applier`] per group writes its state, the [`reader`] pool
-//! reads. Callers send them closures or values, so a stalled database never blocks a worker of
-//! the asynchronous runtime. When all threads have stopped, the database is closed.
+//! Only this module's threads access the database: the [`committer`] writes and syncs logs and
+//! votes, one [`applier`] per group writes its state, and the [`reader`] pool reads. Callers send
+//! them closures or values, so a stalled database never blocks a worker of the asynchronous
+//! runtime. The database is closed when all threads have stopped.
 
 pub(crate) mod applier;
 pub(crate) mod captures;
@@ -29,27 +29,28 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// Why the store cannot do what it was asked.
+/// An error of the store.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
     /// RocksDB reported an error.
     #[error("{context}: {message}")]
     Database {
-        /// What was being done.
+        /// The operation that failed.
         context: &'static str,
-        /// RocksDB's words.
+        /// RocksDB's error message.
         message: String,
     },
     /// A row cannot be read, or rows contradict each other.
     #[error("database is damaged: {0}")]
     Damaged(String),
-    /// A write failed before; nothing is written after that.
+    /// An earlier write failed; the store accepts no writes after that.
     #[error("an earlier write failed")]
     Failed,
-    /// A machine's own files cannot be read or written.
+    /// A state machine's own files cannot be read or written.
     #[error("{0}")]
     Files(String),
-    /// Another snapshot of the group is on its way in; at opening, another process has the store.
+    /// Another snapshot of the group is being received, or, when opening, another process has the
+    /// store open.
     #[error("another snapshot is being received")]
     Busy,
     /// The store is closed.
@@ -69,8 +70,9 @@ impl StoreError {
     }
 }
 
-/// Told once, with the reason, when the store or a machine can not go on. The node has to stop:
-/// a write or sync that failed is never tried again, since nobody knows what is on the disk.
+/// A callback that is invoked once, with the reason, when the store or a state machine fails. The
+/// node must then stop: a failed write or fsync is never retried, because the contents of the disk
+/// are unknown.
 #[derive(Clone)]
 pub struct FatalHook(Arc<Mutex<Option<Callback>>>);
 
@@ -86,7 +88,7 @@ impl FatalHook {
     pub(crate) fn report(&self, reason: &str) {
         let callback = self.0.lock().take();
         if let Some(callback) = callback {
-            tracing::error!("The node must stop: {reason}");
+            tracing::error!("the node must stop: {reason}");
             callback(reason.to_owned());
         }
     }

@@ -1,10 +1,11 @@
-//! The replicated queue: model, commands, their application, and Raft over one RocksDB.
+//! The replicated queue: multi-group Raft over a single RocksDB database.
 //!
-//! `door` is what the rest of the node sees; `model` are the values that go through it; [`Queue`]
-//! opens all of it. Inside: `command` and `codec` make entries, `proposer` gathers them, `packing`
-//! makes them shorter, `raft` replicates them, `store` keeps them, `apply` and `meta` say what they
-//! change, `index` counts, and `fresh` keeps what is about to be sent.
-//! Only `raft` knows openraft, and only `store` knows RocksDB.
+//! [`Queue`] opens the store and implements the traits that the rest of the node uses. A request
+//! becomes a command; the proposer batches commands into log entries, which are compressed,
+//! replicated by Raft and stored. The state machines of the partitions and of the meta group then
+//! apply them. An in-memory index keeps per-queue statistics, and a cache holds messages that are
+//! about to be sent. Only the Raft layer depends on openraft, and only the database layer on
+//! RocksDB.
 
 mod api;
 mod compression;

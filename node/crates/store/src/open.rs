@@ -1,4 +1,4 @@
-//! Opens the store, and the log and state of every group in it, before Raft runs on them.
+//! Opening the store: the database, and each group's log and state, before Raft is started on them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,13 +24,13 @@ use crate::db::threads::Threads;
 use crate::db::{FatalHook, keys};
 use crate::queue::{QueueError, QueueOptions};
 
-/// The layout of the database that this version writes and reads. What is in the rows has formats
-/// of its own.
+/// The database layout version that this binary reads and writes. The contents of rows are
+/// versioned separately, by format.
 pub(crate) const LAYOUT: u32 = 1;
-/// Threads that read.
+/// The number of reader threads.
 const READERS: usize = 4;
 
-/// The store as it is after opening, before Raft runs on it.
+/// The components of an opened store, before Raft is started on it.
 pub(crate) struct Opened {
     pub(crate) database: Arc<Database>,
     pub(crate) threads: Arc<Threads>,
@@ -82,7 +82,8 @@ pub(crate) fn open_store(options: QueueOptions, damage: &DamageLog) -> Result<Op
             Applier::start(group, database.clone(), machine, log.clone(), fatal.clone())?;
         Ok::<_, QueueError>((thread, (group, log, applier)))
     };
-    // All at once: a machine reads its whole state, which takes a while after a long day.
+    // Open the groups in parallel: each state machine reads its whole state, which is slow after a
+    // busy day.
     let opened: Vec<_> = thread::scope(|scope| {
         let open = &open;
         let threads: Vec<_> =
@@ -99,7 +100,8 @@ pub(crate) fn open_store(options: QueueOptions, damage: &DamageLog) -> Result<Op
     Ok(Opened { database, threads, reader, index, fresh, meta, groups, fatal })
 }
 
-/// Checks whose database it is; gives the number of partitions.
+/// Checks the database's owner and layout, recording them if it is new, and returns the number of
+/// partitions.
 fn identity(
     database: &Database,
     dir: &Path,
@@ -124,7 +126,8 @@ fn identity(
     }
     if found.partitions != partitions {
         tracing::warn!(
-            "The queue was made with {} partitions and keeps them; the configuration says {}.",
+            "the queue was created with {} partitions and keeps them; the configured number of \
+             {} is ignored",
             found.partitions,
             partitions
         );

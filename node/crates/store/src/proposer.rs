@@ -1,9 +1,11 @@
-//! One proposer per group: turns what waits into entries.
+//! Proposal batching (group commit): one proposer per group turns waiting commands into log
+//! entries.
 //!
-//! While earlier entries are on their way, commands gather; then up to 64 of them, or a megabyte,
-//! make one entry. One entry is on its way at a time, and a few more that are full. An entry is so
-//! until it is applied, so that a state that lags holds the proposer back. What waits is bounded in
-//! number and in bytes. Where commits are slow, an entry may [`linger`] for clients.
+//! Commands accumulate while earlier entries are in flight; up to 64 of them, or a megabyte, then
+//! form one entry. Only one entry is in flight at a time, plus a few more if they are full. An
+//! entry counts as in flight until it is applied, so a lagging state machine exerts backpressure.
+//! The waiting commands are bounded in number and in bytes. If commits are slow, an entry may
+//! [`linger`] to wait for clients.
 
 mod linger;
 pub(crate) mod linger_backoff;
@@ -22,30 +24,32 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use self::linger::Linger;
 use crate::raft::group::{Group, ProposeError, Proposed};
 
-/// Entries on their way at a time. With more of them each would be smaller, and an entry costs much
-/// the same whatever it holds.
+/// The maximum number of entries in flight. With more, each entry would be smaller, and an entry
+/// costs about the same regardless of its size.
 const IN_FLIGHT: u32 = 1;
-/// Those beside them that are full: nothing would be gained if more came before they go.
+/// The number of additional entries that may be in flight if they are full, since delaying those
+/// would gain nothing.
 const FULL_IN_FLIGHT: u32 = 3;
-/// An entry with so many bytes counts as full, like one with all the commands that it may have.
+/// An entry of this size counts as full, as does one with the maximum number of commands.
 const FULL_BYTES: usize = ENTRY_BYTES / 2;
-/// Commands that may wait.
+/// The maximum number of waiting commands.
 const WAITING: usize = 4096;
-/// Kilobytes of commands that may wait or be on their way.
+/// The maximum total size of waiting and in-flight commands, in KiB.
 const WAITING_KIB: u32 = 64 << 10;
-/// How long a leader that is not confirmed yet is tried again.
+/// How long a proposal is retried while this node's leadership is unconfirmed.
 const RETRY_FOR: Duration = Duration::from_secs(2);
-/// How often.
+/// The delay between retries of a proposal.
 const RETRY_EVERY: Duration = Duration::from_millis(20);
 
-/// Why a command was not, or perhaps not, committed.
+/// Why a command was not committed, or may not have been.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// Too much waits already; nothing was stored.
+    /// Too many commands are waiting; nothing was stored.
     Busy,
-    /// This node does not lead; nothing was stored.
+    /// This node is not the leader; nothing was stored.
     NotLeader,
-    /// Leadership or the group ended before the answer came; it may be stored.
+    /// Leadership was lost or the group stopped before the result was known; the command may have
+    /// been stored.
     Unknown,
     /// The proposer has stopped; nothing was stored.
     Stopping,
@@ -53,28 +57,28 @@ pub(crate) enum Failure {
     TooLarge,
 }
 
-/// When a command is answered.
+/// The stage at which a proposed command is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum When {
-    /// When a majority has it.
+    /// When a quorum has stored it.
     Committed,
     /// When this node has applied it.
     Applied,
 }
 
-/// A command that was committed.
+/// The acknowledgement of a committed command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Told {
-    /// Its entry and its number therein.
+    /// The command's log entry and its slot within that entry.
     pub at: Locator,
-    /// What the machine answered, when it was waited for.
+    /// The state machine's result, if the caller waited until the command was applied.
     pub answer: Option<Answer>,
 }
 
-/// The cluster, which knows what format of entries all its members read.
+/// A watch on the cluster metadata, which determines the format in which entries are written.
 pub(crate) type Level = watch::Receiver<Arc<Cluster>>;
 
-/// Where entries go, and in which format.
+/// The state that proposing needs: the target group, the cluster format and the linger policy.
 #[derive(Clone)]
 struct Way {
     group: Arc<Group>,
@@ -84,19 +88,20 @@ struct Way {
 
 struct Item {
     draft: Draft,
-    /// Its client may bring another one when it is answered.
+    /// Whether the command is a client's submission, so that the client may send another once it is
+    /// acknowledged.
     is_offered: bool,
     when: When,
-    /// An earlier try may be committed.
+    /// Whether an earlier attempt may have been committed.
     in_doubt: bool,
     tx: oneshot::Sender<Result<Told, Failure>>,
     _bytes: OwnedSemaphorePermit,
 }
 
-/// The way to the proposer of one group.
+/// A handle to the proposer task of one group.
 pub(crate) struct Proposer {
     tx: mpsc::Sender<Item>,
-    /// Kilobytes that may still come.
+    /// The remaining capacity for commands, one permit per KiB.
     pub(crate) bytes: Arc<Semaphore>,
     linger: Arc<Linger>,
     stop: watch::Sender<bool>,
@@ -104,7 +109,7 @@ pub(crate) struct Proposer {
 }
 
 impl Proposer {
-    /// Starts it on the current runtime.
+    /// Spawns the proposer on the current runtime.
     pub(crate) fn start(group: Arc<Group>, level: Level) -> Self {
         let (tx, rx) = mpsc::channel(WAITING);
         let (stop, stopped) = watch::channel(false);
@@ -114,7 +119,7 @@ impl Proposer {
         Self { tx, bytes: Arc::new(Semaphore::new(WAITING_KIB as usize)), linger, stop, idle }
     }
 
-    /// Queues a command if there is room.
+    /// Queues a command without waiting; fails with `Busy` if there is no room.
     pub(crate) fn offer(
         &self,
         draft: Draft,
@@ -135,7 +140,7 @@ impl Proposer {
         }
     }
 
-    /// Queues a command when there is room, and waits for its answer.
+    /// Queues a command, waiting for room if necessary, and waits for its result.
     pub(crate) async fn propose(&self, draft: Draft, when: When) -> Result<Told, Failure> {
         check_size(&draft)?;
         let bytes = self.bytes.clone().acquire_many_owned(kib(&draft)).await;
@@ -146,15 +151,16 @@ impl Proposer {
         rx.await.unwrap_or(Err(Failure::Unknown))
     }
 
-    /// Takes no more commands, and waits until those that wait are answered.
+    /// Stops accepting commands and waits until the pending ones have completed.
     pub(crate) async fn stop(&self) {
         self.stop.send_replace(true);
-        // Closed only if the task has panicked.
+        // The semaphore is closed only if the task has panicked.
         let _ = self.idle.acquire().await;
     }
 }
 
-/// The last guard before the log: an entry that peers refuse would block its group.
+/// The final size check before the log: an entry that peers refuse to receive would block its
+/// group.
 pub(crate) fn check_size(draft: &Draft) -> Result<(), Failure> {
     if draft.fits_an_entry() {
         return Ok(());
@@ -181,7 +187,8 @@ async fn run(
     let full_flights = Arc::new(Semaphore::new(FULL_IN_FLIGHT as usize));
     let mut carried = None;
     loop {
-        // First, since what comes meanwhile need not wake anybody.
+        // Acquire the permit first, so that commands arriving in the meantime do not wake this
+        // task.
         let Ok(flight) = flights.clone().acquire_owned().await else { break };
         let first = match carried.take() {
             Some(item) => item,
@@ -193,30 +200,31 @@ async fn run(
         };
         let batch;
         (batch, carried) = gather(first, &mut rx);
-        // With a place among the full ones it lets the next entry go at once.
+        // A full entry uses one of the additional permits if possible, so that the next entry can
+        // start immediately.
         let place =
             if is_full(&batch) { full_flights.clone().try_acquire_owned().ok() } else { None };
         propose(&way, batch, place.unwrap_or(flight)).await;
     }
-    // Every flight gives its permit back.
+    // Wait until every entry in flight has returned its permit.
     let _ = flights.acquire_many(IN_FLIGHT).await;
     let _ = full_flights.acquire_many(FULL_IN_FLIGHT).await;
     idle.add_permits(Semaphore::MAX_PERMITS >> 1);
 }
 
-/// The next command; `None` when the proposer stops and nothing waits.
+/// Receives the next command; `None` once the proposer is stopping and no command is left.
 async fn next(rx: &mut mpsc::Receiver<Item>, stopped: &mut watch::Receiver<bool>) -> Option<Item> {
     tokio::select! {
         biased;
         item = rx.recv() => return item,
-        // An error means that the proposer itself is gone.
+        // An error means that the `Proposer` handle was dropped.
         _ = stopped.wait_for(|stopped| *stopped) => {}
     }
     rx.close();
     rx.recv().await
 }
 
-/// Takes what waits into one entry, and the command that did not fit.
+/// Collects waiting commands into one batch. Also returns the first command that did not fit.
 fn gather(first: Item, rx: &mut mpsc::Receiver<Item>) -> (Vec<Item>, Option<Item>) {
     let (mut size, mut rows) = (first.draft.size_bytes, first.draft.rows);
     let mut term = first.draft.term;
@@ -241,7 +249,8 @@ fn is_full(batch: &[Item]) -> bool {
         || batch.iter().map(|item| item.draft.size_bytes).sum::<usize>() >= FULL_BYTES
 }
 
-/// Proposes a batch, and leaves the rest to a task, so that the next batch can follow at once.
+/// Proposes a batch and spawns a task to complete it, so that the next batch can follow
+/// immediately.
 async fn propose(way: &Way, mut batch: Vec<Item>, flight: OwnedSemaphorePermit) {
     let mut began = clock::monotonic();
     let proposed = start(way, &mut batch).await;
@@ -274,7 +283,7 @@ async fn start(way: &Way, batch: &mut [Item]) -> Result<Proposed, ProposeError> 
     way.group.propose(term, command::entry(format, way.group.now(), drafts)).await
 }
 
-/// Answers the commands of an entry; gives those that should be proposed again.
+/// Waits for an entry and acknowledges its commands. Returns those that should be proposed again.
 async fn finish(
     Way { group, linger, .. }: &Way,
     batch: Vec<Item>,
@@ -297,7 +306,7 @@ async fn finish(
     for (slot, item) in (0u16..).zip(batch) {
         let at = Locator { group: group.id(), index: entry.index, slot };
         match item.when {
-            // Nobody may be waiting any more: the connection is gone.
+            // The send fails if the caller has gone, for example because its connection closed.
             When::Committed => drop(item.tx.send(Ok(Told { at, answer: None }))),
             When::Applied => waiting.push((at, item)),
         }
@@ -314,7 +323,7 @@ async fn finish(
     Vec::new()
 }
 
-/// Answers what cannot be proposed again after `error`, and gives the rest.
+/// Fails the commands that cannot be retried after `error`, and returns the others.
 fn again(batch: Vec<Item>, error: ProposeError) -> Vec<Item> {
     let (mut left, mut lost) = (Vec::new(), Vec::new());
     let failure = match error {
@@ -332,7 +341,8 @@ fn again(batch: Vec<Item>, error: ProposeError) -> Vec<Item> {
             continue;
         }
         if error == ProposeError::Discarded {
-            // The first one may be committed: only the state knows which of the two counts.
+            // The first attempt may have been committed; only the state machine can tell which
+            // attempt took effect.
             (item.when, item.in_doubt) = (When::Applied, true);
         }
         left.push(item);
@@ -343,7 +353,8 @@ fn again(batch: Vec<Item>, error: ProposeError) -> Vec<Item> {
 
 fn fail(items: Vec<Item>, failure: Failure) {
     for item in items {
-        // Whoever hears that nothing was stored takes it elsewhere, and it would be there twice.
+        // If an in-doubt command were reported as not stored, the caller would store it elsewhere
+        // and create a duplicate.
         let failure = if item.in_doubt { Failure::Unknown } else { failure };
         let _ = item.tx.send(Err(failure));
     }
@@ -356,7 +367,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_may_be_committed_is_never_said_not_to_be() {
+    async fn a_possibly_committed_command_is_never_reported_as_not_stored() {
         for (errors, expected) in [
             (vec![ProposeError::NotLeader], Failure::NotLeader),
             (vec![ProposeError::Discarded], Failure::Unknown),
@@ -371,7 +382,7 @@ mod tests {
                 left = again(left, *error);
                 assert_eq!(left.len(), 1, "it is tried again after {errors:?}");
             }
-            // Another node leads: there is no point in one more try.
+            // Another node is the leader, so a further retry is pointless.
             fail(left, Failure::NotLeader);
             assert_eq!(rx.await.unwrap(), Err(expected), "{errors:?}");
         }

@@ -1,4 +1,4 @@
-//! The queue of a node: all groups over one store, behind the doors of `door`.
+//! A node's queue: all Raft groups on one store, with their startup, shutdown and proposal routing.
 
 use std::collections::BTreeMap;
 use std::num::NonZero;
@@ -42,51 +42,51 @@ use crate::raft::progress::{self, Progress};
 use crate::raft::ticks;
 use crate::repair::{bodies, rebuild, scrub};
 
-/// So many cores keep one partition busy with new messages.
+/// The number of CPU cores that it takes to saturate one partition with new messages.
 const CORES_PER_PARTITION: usize = 4;
-/// Long bodies whose pieces go into one group at a time. If all took turns, each would be in the store
-/// until all are complete, too long for its buffer.
+/// The maximum number of large bodies stored into one group concurrently. If all were interleaved,
+/// each would stay in the store until all were complete, which is too long for the write buffer.
 const LONG_BODIES: usize = 2;
-/// How long a start may take to find out what was committed before.
+/// How long startup may take to recover the previously committed entries.
 const RECOVERY: Duration = Duration::from_secs(60);
-/// A majority that was not heard of for longer is gone.
+/// At shutdown, a quorum that has been silent for longer than this is considered lost.
 const HEARD: Duration = Duration::from_secs(1);
-/// How long a stop waits for what was proposed before.
+/// How long shutdown waits for pending proposals.
 const DRAIN: Duration = Duration::from_secs(10);
 /// How long a command waits for a leader.
 const LEADER_PATIENCE: Duration = Duration::from_secs(5);
-/// Between looks who leads.
+/// The interval at which a waiting command checks for a leader.
 const LEADER_POLL: Duration = Duration::from_millis(20);
 
-/// What a queue is made from.
+/// The options for opening a queue.
 pub struct QueueOptions {
-    /// Where the database is; made if missing.
+    /// The database directory; created if it is missing.
     pub dir: PathBuf,
-    /// This node. A directory belongs to one node for ever.
+    /// The id of this node. A directory belongs to one node permanently.
     pub node: NodeId,
-    /// The way to other nodes.
+    /// The connections to other nodes.
     pub peers: Arc<dyn Peers>,
-    /// May begin a cluster of its own. A node that joins one must not.
+    /// Whether this node may bootstrap its own cluster. A node that joins a cluster must not.
     pub founder: bool,
-    /// Partitions, when the database is new; afterwards the number is kept.
+    /// The number of partitions of a new database. An existing database keeps its number.
     pub partitions: u32,
-    /// What group 1 applies.
+    /// The state machine of the accounting group (group 1).
     pub accounting: Box<dyn Machine>,
     /// Memory that the database may use.
     pub sizes: Sizes,
-    /// How long members wait for each other.
+    /// Raft's heartbeat and election timing.
     pub timing: Timing,
-    /// Time after which a submission is answered without knowing whether it was committed.
+    /// How long a submission waits for its commit before it fails with an unknown outcome.
     pub commit_timeout: Duration,
-    /// Free space below which nothing is accepted.
+    /// The free space below which no messages are accepted.
     pub min_free_bytes: u64,
-    /// Recipients in this store from which on nothing is accepted; none sets no limit.
+    /// The number of queued recipients at which no more messages are accepted; `None` for no limit.
     pub max_recipients: Option<u64>,
     /// Called once when the node must stop.
     pub fatal: FatalHook,
 }
 
-/// Why the queue did not open.
+/// Why the queue could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum QueueError {
     /// The database failed.
@@ -95,17 +95,17 @@ pub enum QueueError {
     /// The state of a group cannot be used.
     #[error(transparent)]
     State(#[from] MachineError),
-    /// Another process has it open.
+    /// Another process has the store open.
     #[error("another mtad is running on it")]
     InUse,
-    /// The directory is another node's.
+    /// The directory belongs to another node.
     #[error("the queue in {dir} belongs to node {owner}, not to {node}")]
     WrongNode {
-        /// The directory.
+        /// The store's directory.
         dir: PathBuf,
-        /// Whose it is.
+        /// The node that owns the directory.
         owner: NodeId,
-        /// Who asked.
+        /// The node that tried to open it.
         node: NodeId,
     },
     /// The database was written by a version that this one does not understand.
@@ -115,26 +115,26 @@ pub enum QueueError {
         convoy_base::VERSION
     )]
     WrongLayout {
-        /// The directory.
+        /// The store's directory.
         dir: PathBuf,
-        /// Its layout.
+        /// The layout version found.
         found: u32,
     },
-    /// The directory or a thread could not be made.
+    /// The directory or a thread could not be created.
     #[error("{context}: {source}")]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         context: String,
         /// The system's error.
         source: std::io::Error,
     },
-    /// A group did not start.
+    /// A Raft group failed to start.
     #[error("{0}")]
     Group(String),
 }
 
 impl QueueError {
-    /// The error for a store that did not open.
+    /// Converts an error from opening the store.
     pub(crate) fn opening(error: StoreError) -> Self {
         match error {
             StoreError::Busy => Self::InUse,
@@ -147,19 +147,19 @@ impl QueueError {
     }
 }
 
-/// A group and the way into it.
+/// The local replica of a group, with its proposer.
 pub(crate) struct Member {
     pub group: Arc<Group>,
     pub proposer: Proposer,
-    /// Places for long bodies that are being stored.
+    /// Limits the number of large bodies that are stored concurrently.
     pub long_bodies: Semaphore,
-    /// The epoch of its state, for readers.
+    /// The epoch of the group's current state, for readers.
     pub epoch: Arc<AtomicU16>,
-    /// Messages that earlier entries brought are finished.
+    /// All messages from log entries before this index are finished.
     pub open_from: AtomicU64,
 }
 
-/// The queue. Methods of its doors may be called from any runtime.
+/// A node's replicated queue. The methods of its interface traits may be called from any runtime.
 pub struct Queue {
     pub(crate) members: Arc<BTreeMap<GroupId, Member>>,
     pub(crate) groups: Arc<BTreeMap<GroupId, Arc<Group>>>,
@@ -175,7 +175,7 @@ pub struct Queue {
     pub(crate) room: Arc<Room>,
     pub(crate) uncertain: Arc<Uncertain>,
     pub(crate) commit_timeout: Duration,
-    /// Partitions that take new messages at the same time.
+    /// The number of partitions that receive new messages concurrently.
     pub(crate) abreast: u64,
     pub(crate) stopping: AtomicBool,
     pub(crate) fatal: FatalHook,
@@ -190,8 +190,8 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Opens the queue and waits until it has recovered and leads what it can. Must be called on
-    /// the multi-thread runtime, where Raft will run.
+    /// Opens the queue and waits until it has recovered and leads the groups of which it is the
+    /// only voter. Must be called on the multi-thread runtime, where Raft will run.
     pub async fn open(options: QueueOptions) -> Result<Arc<Self>, QueueError> {
         Self::open_reporting(options, DamageLog::default()).await
     }
@@ -243,7 +243,8 @@ impl Queue {
             let long_bodies = Semaphore::new(LONG_BODIES);
             members.insert(id, Member { group, proposer, long_bodies, epoch, open_from });
         }
-        // Files that cannot be written hold accounting up, and nothing else.
+        // Do not wait for the accounting group: unwritable accounting files must block only
+        // accounting.
         alone.retain(|group| group.id() != GroupId::ACCOUNTING);
         for group in &alone {
             group.recovered(RECOVERY).await.map_err(QueueError::Group)?;
@@ -282,7 +283,7 @@ impl Queue {
         Ok(queue)
     }
 
-    /// Begins what goes on beside all calls, until the queue stops.
+    /// Starts the background tasks, which run until the queue stops.
     fn keep_house(self: &Arc<Self>, watching: JoinHandle<()>, timing: Timing) {
         *self.housekeeping.lock() = vec![
             watching,
@@ -313,8 +314,8 @@ impl Queue {
             .map_err(|_| QueueError::Group("no leader was elected".to_owned()))
     }
 
-    /// Stops: what was submitted before is answered, then Raft and the store end. The database is
-    /// closed afterwards.
+    /// Shuts the queue down: answers pending submissions, then stops Raft and the store. The
+    /// database is closed afterwards.
     pub async fn shutdown(&self) {
         if self.stopping.swap(true, Ordering::AcqRel) {
             return;
@@ -322,12 +323,12 @@ impl Queue {
         for task in self.housekeeping.lock().drain(..) {
             task.abort();
         }
-        // Without a majority nobody answers what was proposed.
+        // Do not wait for groups without a quorum: their proposals would never complete.
         let at_work = |member: &&Member| member.group.figures().is_at_work(self.node, HEARD);
         let waited_for = self.members.values().filter(at_work);
         let drained = join_all(waited_for.map(|member| member.proposer.stop()));
         if tokio::time::timeout(DRAIN, drained).await.is_err() {
-            tracing::warn!("Some commands were not answered when the queue stopped.");
+            tracing::warn!("timed out waiting for pending commands at shutdown, some were not answered");
         }
         for (id, member) in self.members.iter() {
             member.group.stop().await;
@@ -336,8 +337,8 @@ impl Queue {
         self.threads.stop(&self.reader).await;
     }
 
-    /// Purges logs that take more than their share of the disk; on a full disk, all that they
-    /// can do without.
+    /// Purges the Raft logs that exceed their share of the disk. If the disk is full, purges every
+    /// entry that is not needed.
     pub async fn bound_logs(&self) {
         let full = matches!(*self.pressure.borrow(), Pressure::DiskFull { .. });
         let log_bytes = if full { 0 } else { self.log_bytes };
@@ -347,18 +348,19 @@ impl Queue {
             purges.extend(group.bound_log(share).await.map(|upto| group.bounded(upto)));
         }
         if let Err(error) = self.turn_buffer(join_all(purges)).await {
-            tracing::warn!("More is written to the disk than need be: {error}.");
+            tracing::warn!("cannot flush the buffer of message bodies, write amplification will rise: {error}");
         }
         if let Err(error) = self.reader.read(|database| database.uncache_logs()).await {
-            tracing::debug!("Write-ahead logs stay in memory: {error}.");
+            tracing::debug!("cannot evict the write-ahead logs from the page cache: {error}");
         }
         if full && let Err(error) = self.reader.read(|database| database.reclaim()).await {
-            tracing::warn!("No room on the disk could be given back: {error}.");
+            tracing::warn!("cannot reclaim disk space: {error}");
         }
     }
 
-    /// Ends the buffer of new bodies right after a purge, when few of them are needed. Were it left to get
-    /// full, all that came since the last purge would be written a second time.
+    /// Flushes the write buffer of message bodies right after a purge, when few of them are still
+    /// live. If the buffer were left to fill up, every body received since the last purge would be
+    /// written to disk a second time.
     async fn turn_buffer(&self, purged: impl Future) -> Result<(), StoreError> {
         if self.reader.read(|database| database.wants_turn()).await? {
             purged.await;
@@ -367,8 +369,8 @@ impl Queue {
         Ok(())
     }
 
-    /// Proposes a command to the leader of its group, wherever that is, and waits for its answer.
-    /// A command with a term is for this node alone.
+    /// Proposes a command to its group's leader, forwarding it if necessary, and waits for the
+    /// result. A command that is restricted to a term is never forwarded.
     pub(crate) async fn propose(
         &self,
         group: GroupId,
@@ -383,7 +385,8 @@ impl Queue {
             let told = self.propose_once(group, &draft, when).await;
             let again = match told {
                 Err(Failure::NotLeader) => true,
-                // The first one may be committed: only the state knows which of the two counts.
+                // The first attempt may have been committed; only the state machine can tell which
+                // attempt took effect.
                 Err(Failure::Unknown) => draft.is_repeatable(),
                 Ok(_) | Err(Failure::Busy | Failure::Stopping | Failure::TooLarge) => false,
             };
@@ -424,12 +427,13 @@ impl Queue {
         member.proposer.propose(draft, when).await
     }
 
-    /// In which format commands are made now.
+    /// The format in which commands are currently encoded.
     pub(crate) fn format(&self) -> u32 {
         FORMATS.to_write(self.meta.cluster.borrow().level)
     }
 
-    /// Reports a failure of the store that a read met.
+    /// Reports a store failure encountered by a read as fatal, unless the queue is stopping, and
+    /// returns a default value.
     pub(crate) fn read_failed<T: Default>(&self, error: &MachineError) -> T {
         if !self.stopping.load(Ordering::Acquire) {
             self.fatal.report(&error.to_string());

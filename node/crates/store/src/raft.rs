@@ -1,8 +1,9 @@
-//! Raft over the store: the only module that knows openraft.
+//! The Raft layer: runs openraft on the store, and is the only module that depends on openraft.
 //!
-//! A [`Group`] is a Raft group as the rest of the queue sees it: it proposes, knows whether this
-//! node leads and may send, and tells when leadership comes and goes. What goes to disk and over
-//! the wire are our own messages: types of a pre-release library are not a format.
+//! A [`Group`] is a Raft group as the rest of the queue sees it: it accepts proposals, knows
+//! whether this node is the leader and may send mail, and reports changes of leadership. Data on
+//! disk and on the wire uses our own protobuf messages, because the types of a pre-release library
+//! are not a stable format.
 
 mod clock_skew;
 mod commit_notify;
@@ -36,7 +37,7 @@ pub(crate) use self::network::is_unheard;
 pub(crate) use self::service::RaftService;
 
 openraft::declare_raft_types!(
-    /// Types of all groups.
+    /// The openraft type configuration shared by all groups.
     pub(crate) TypeConfig:
         D = AppData,
         R = Answers,
@@ -46,7 +47,7 @@ openraft::declare_raft_types!(
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
 );
 
-/// A proposal as Raft carries it.
+/// A proposal as the application data of a Raft entry.
 #[derive(Clone, Debug)]
 pub(crate) struct AppData {
     proposal: Arc<Proposal>,
@@ -60,7 +61,7 @@ impl fmt::Display for AppData {
     }
 }
 
-/// What the machine answered.
+/// The state machine's results for the commands of one entry.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Answers(pub(crate) Vec<Answer>);
 

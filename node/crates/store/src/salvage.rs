@@ -30,8 +30,8 @@ use crate::open::LAYOUT;
 use crate::queue::QueueError;
 use crate::repair::rebuild::{Remedy, is_rebuilding, kept_copy, remedy, remove_dir};
 
-/// A partition continues this many entries later. Accounting takes the rows of each entry once, and
-/// may know of entries that are lost here.
+/// A salvaged partition skips this many log indexes. Accounting accepts the rows of each index only
+/// once, and may already have seen entries that are lost here.
 const SKIPPED_ENTRIES: u64 = 1_000_000;
 
 /// What was recovered, and what was not.
@@ -41,19 +41,19 @@ pub struct SalvageReport {
     pub unreadable: Vec<String>,
     /// Messages in the new store.
     pub messages: u64,
-    /// Their recipients.
+    /// Recipients in the new store.
     pub recipients: u64,
-    /// What is lost or uncertain, one line each.
+    /// Descriptions of lost or uncertain data, one line each.
     pub losses: Vec<String>,
 }
 
 /// A salvaged store that has not replaced the damaged one yet.
 pub struct Salvaged {
-    /// Its directory.
+    /// The directory of the new store.
     pub dir: PathBuf,
-    /// What it holds.
+    /// What was recovered and what was lost.
     pub report: SalvageReport,
-    /// The other members of the cluster that it knows of.
+    /// The other cluster members that the salvaged store knows of.
     pub others: Vec<NodeId>,
     /// The directory of the node's store.
     store: PathBuf,
@@ -62,12 +62,12 @@ pub struct Salvaged {
     _lock: fs::File,
 }
 
-/// Salvages the store of `node` in `store`; `None` if it is not damaged. `partitions` applies only if
-/// their number is unreadable. Blocks.
+/// Salvages the store of `node` in `store`; `None` if it is not damaged. `partitions` applies only
+/// if the stored number of partitions is unreadable. This function blocks.
 ///
 /// # Errors
 ///
-/// When a node runs on the store, or the new one cannot be written.
+/// Fails if a node is running on the store, or the new store cannot be written.
 pub fn salvage(
     store: &Path,
     node: NodeId,
@@ -159,7 +159,7 @@ fn build(
     Ok((report, others))
 }
 
-/// Returns the number of partitions.
+/// Recreates the store's identity row if it is missing, and returns the number of partitions.
 fn restore_identity(database: &Database, node: NodeId, configured: u32) -> Result<u32, StoreError> {
     if let Some(identity) = database.message::<proto::Identity>(Family::Meta, keys::IDENTITY)? {
         return Ok(identity.partitions);
@@ -178,7 +178,7 @@ fn restore_identity(database: &Database, node: NodeId, configured: u32) -> Resul
     Ok(partitions)
 }
 
-/// What is left of one group in the new store.
+/// The recovered remains of one group in the new store.
 struct Replica<'a> {
     database: &'a Database,
     group: GroupId,
@@ -248,8 +248,8 @@ impl<'a> Replica<'a> {
             .map_or_else(|| self.terms.keys().next().copied().unwrap_or(1), |index| index + 1)
     }
 
-    /// An entry for a state machine, with empty parts in place of its bodies; `None` if it has no
-    /// commands.
+    /// Reads an entry for the state machine, with empty parts in place of its bodies; `None` if it
+    /// has no commands.
     fn entry(&self, index: u64) -> Result<Option<Committed>, MachineError> {
         let record = self.database.message(Family::Log, &keys::log(self.group, index))?;
         let entry = record.map(|record| LogEntry::from_record(index, record, |_, _| Ok(None)));
@@ -323,7 +323,7 @@ fn lowest_epoch(database: &Database, group: GroupId) -> Result<u16, StoreError> 
     Ok(epochs.into_iter().min().map_or(0, u16::from_be_bytes))
 }
 
-/// Applies the log of the meta group, from its beginning if all of it is there. Returns the other
+/// Replays the log of the meta group, from the beginning if the log is complete. Returns the other
 /// members of the cluster.
 fn salvage_meta(
     replica: &Replica<'_>,
@@ -365,7 +365,8 @@ fn salvage_meta(
     Ok(members.into_iter().filter(|member| *member != replica.node).collect())
 }
 
-/// The node applies the rest of the accounting log itself, because that writes to the CSV files.
+/// Salvages the accounting group. The node applies the rest of its log later, because that writes
+/// to the CSV files.
 fn salvage_accounting(replica: &Replica<'_>, report: &mut SalvageReport) -> Result<(), StoreError> {
     let first = replica.first_unapplied().max(1);
     let holes = replica.holes_from(first);

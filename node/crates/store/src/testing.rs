@@ -13,7 +13,7 @@ use crate::db::FatalHook;
 use crate::db::testing::SIZES;
 use crate::raft::group::Timing;
 
-/// A queue in `dir` on a node that is alone. It has no accounting.
+/// Options for a standalone node's queue in `dir`, with a stub for the accounting state machine.
 pub fn options(dir: &Path, partitions: u32) -> QueueOptions {
     QueueOptions {
         dir: dir.to_owned(),

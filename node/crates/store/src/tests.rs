@@ -1,4 +1,4 @@
-//! A queue of one node on a real store.
+//! Tests of a single-node queue on a real store.
 
 mod crash;
 mod damage;
@@ -65,7 +65,7 @@ async fn due(queue: &Queue, name: &str) -> Vec<(Locator, u16)> {
     due.into_iter().map(|due| (due.locator, due.recipient)).collect()
 }
 
-/// Waits until an entry that comes after all others is applied.
+/// Waits until all earlier entries are applied, by applying a no-op after them.
 async fn settle(queue: &Queue) {
     let target = |(group, _)| Target {
         locator: Locator { group, index: u64::MAX, slot: 0 },
@@ -88,7 +88,7 @@ async fn kinds(queue: &Queue) -> Vec<RecordType> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn few_recipients_that_come_are_named_and_many_are_to_be_read() {
+async fn a_wake_up_lists_new_recipients_only_if_they_are_few() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     let few = testing::submission(1, &["a@x.example", "b@x.example"], "text");
@@ -107,7 +107,7 @@ async fn few_recipients_that_come_are_named_and_many_are_to_be_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_queue_is_read_from_a_message_on() {
+async fn the_due_index_can_be_read_from_a_given_message() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     for id in 0..3 {
@@ -126,7 +126,7 @@ async fn a_queue_is_read_from_a_message_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_goes_in_waits_and_comes_out() {
+async fn a_message_is_submitted_deferred_and_finished() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     let message = testing::submission(1, &["a@x.example", "b@y.example"], "text");
@@ -185,7 +185,7 @@ async fn the_oldest_message_of_a_queue_is_found() {
         places.push(submit(&queue, message(n, &[to])).await);
     }
     let term = term(&queue);
-    // One that was put off is due behind younger ones, and is older nevertheless.
+    // A deferred message is due after younger ones, but is still the oldest.
     for (at, class, of_x, of_all) in [
         (places[0], Class::Deferred, Some(1), Some(1)),
         (places[0], Class::Delivered, Some(3), Some(2)),
@@ -210,7 +210,7 @@ async fn the_oldest_message_of_a_queue_is_found() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everything_is_there_after_a_restart() {
+async fn the_state_survives_a_restart() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     let mut places = Vec::new();
@@ -245,19 +245,19 @@ async fn everything_is_there_after_a_restart() {
     for (id, at) in places.iter().enumerate().skip(1) {
         assert_eq!(queue.body(*at).await.unwrap(), format!("text {id}"));
     }
-    // A gained partition wakes all its queues.
+    // Becoming leader of a partition wakes all its queues.
     assert_eq!(queue.wakes().await.len(), 3);
     queue.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_long_body_travels_in_pieces() {
+async fn a_large_body_is_stored_in_chunks() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     let body: Bytes = (0..3_500_000u32).map(|i| (i % 251) as u8).collect();
     let at = submit(&queue, testing::submission(1, &["a@x.example"], body.clone())).await;
     let Whole { stored, body: at_hand } = queue.whole(at, 0).await.unwrap();
-    assert_eq!(at_hand.unwrap().as_ptr(), body.as_ptr(), "it is sent from where it was received");
+    assert_eq!(at_hand.unwrap().as_ptr(), body.as_ptr(), "the received buffer is reused for sending");
     assert_eq!(stored.envelope.size_bytes, body.len() as u64);
     assert_eq!(queue.whole(at, 3_499_999).await.unwrap().body, None);
     let Whole { stored, body: read } = queue.whole(at, 3_500_000).await.unwrap();
@@ -271,7 +271,7 @@ async fn a_long_body_travels_in_pieces() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_long_message_is_not_refused_when_its_pieces_are_stored() {
+async fn a_large_message_is_not_refused_once_its_chunks_are_stored() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     let room = queue.members[&GROUP].proposer.bytes.clone();
@@ -280,7 +280,8 @@ async fn a_long_message_is_not_refused_when_its_pieces_are_stored() {
     let body = vec![b'x'; 1_500_000];
     let mut stored = queue.submit(testing::submission(1, &["a@x.example"], body));
     assert!(futures_util::future::poll_immediate(&mut stored).await.is_none());
-    // Somebody else waits for all of the room, and has it when the pieces do not need it any more.
+    // Another task waits for the proposer's whole capacity, and gets it as soon as the chunks
+    // release it.
     let mut other = Box::pin(room.acquire_many_owned(all));
     assert!(futures_util::future::poll_immediate(&mut other).await.is_none());
     drop(taken);
@@ -297,7 +298,7 @@ async fn many_submitters_share_entries() {
         .map(|id| {
             let queue = queue.clone();
             tokio::spawn(async move {
-                // About a second between two: partitions take turns.
+                // The ids are about a second apart, so the round-robin covers all partitions.
                 let at = id << 90;
                 submit(&queue, testing::submission(at, &["a@x.example"], id.to_string())).await
             })
@@ -329,13 +330,13 @@ async fn many_submitters_share_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_submission_given_up_is_stored_once_when_it_is_repeated() {
+async fn a_cancelled_submission_is_stored_once_when_it_is_retried() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     let message = testing::submission(1, &["a@x.example"], "text");
     {
         let mut given_up = queue.submit(message.clone());
-        // Polled once, so that the command is on its way.
+        // Poll once, so that the command is in flight.
         let polled = futures_util::future::poll_immediate(&mut given_up).await;
         assert!(polled.is_none());
     }
@@ -347,7 +348,7 @@ async fn a_submission_given_up_is_stored_once_when_it_is_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_that_may_be_stored_is_never_said_to_be_refused() {
+async fn a_possibly_stored_message_is_never_reported_as_refused() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     let message = |id| testing::submission(id, &["a@x.example"], "text");
@@ -358,19 +359,19 @@ async fn a_message_that_may_be_stored_is_never_said_to_be_refused() {
     queue.shutdown().await;
     let told = [queue.submit(message(1)).await, queue.submit(message(2)).await];
     assert_eq!(told, [Err(SubmitError::Unknown), Err(SubmitError::Stopping)]);
-    // Nobody looks at the disk any more: it stays full.
+    // The free space is no longer measured after shutdown, so the disk stays full.
     queue.room.measured(0, 0);
     let told = [queue.submit(message(1)).await, queue.submit(message(2)).await];
     assert_eq!(told, [Err(SubmitError::Unknown), Err(SubmitError::Busy)]);
     let told = queue.submit_once(message(3)).await;
-    assert_eq!(told, Err(SubmitError::Busy), "it comes again under the same id");
+    assert_eq!(told, Err(SubmitError::Busy), "it will be retried under the same id");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_tokens_of_a_busy_day_are_all_forgotten() {
+async fn a_large_number_of_deduplication_keys_all_expire() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
-    // More than one command forgets; and no more at a time than may wait.
+    // More keys than one command expires, submitted in batches that fit the proposer's queue.
     for ids in [0..2600, 2600..5200] {
         let messages = ids.map(|id| testing::submission(id, &["a@x.example"], "t"));
         let stored = messages.map(|message| submit(&queue, message));
@@ -388,13 +389,13 @@ async fn the_tokens_of_a_busy_day_are_all_forgotten() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_brought_again_after_a_restart_is_stored_once() {
+async fn a_message_resubmitted_after_a_restart_is_stored_once() {
     let dir = TempDir::new().unwrap();
     let mut places = Vec::new();
     for is_again in [false, true] {
         let queue = Queue::open(options(dir.path(), 3)).await.unwrap();
         for n in 0..12u128 {
-            // About a second between two: partitions take turns.
+            // The ids are about a second apart, so they map to all partitions.
             let message = testing::submission(n << 90, &["a@x.example"], "text");
             let Accepted { locator, repeated } = queue.submit_once(message).await.unwrap();
             assert_eq!(repeated, is_again, "{n}");
@@ -409,7 +410,7 @@ async fn what_is_brought_again_after_a_restart_is_stored_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_report_of_another_term_is_refused() {
+async fn results_from_another_term_are_refused() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     let at = submit(&queue, testing::submission(1, &["a@x.example"], "text")).await;
@@ -423,14 +424,14 @@ async fn a_report_of_another_term_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_recorded_a_result_reads_it() {
+async fn a_recorded_result_is_visible_to_the_next_read() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     for n in 1..=200 {
         let at = submit(&queue, testing::submission(n, &["a@x.example"], "text")).await;
         let results = vec![testing::result(0, Class::Delivered)];
         queue.report(term(&queue), &testing::report(at, results)).await.unwrap();
-        // A row that is still there would be sent once more.
+        // A stale row would cause a second delivery.
         assert_eq!(due(&queue, "x.example/v1").await, [], "after message {n}");
         assert!(queue.load(at).await.is_none(), "after message {n}");
     }
@@ -438,7 +439,7 @@ async fn who_recorded_a_result_reads_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_notice_is_stored_with_the_result_that_causes_it() {
+async fn a_dsn_is_stored_with_the_result_that_causes_it() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     let at = submit(&queue, testing::submission(1, &["a@x.example"], "text")).await;
@@ -446,7 +447,7 @@ async fn a_notice_is_stored_with_the_result_that_causes_it() {
     let long: Bytes = vec![b'n'; 1_500_000].into();
     report.notice = Some(testing::submission(2, &["from@sender.example"], long.clone()));
     queue.report(term(&queue), &report).await.unwrap();
-    // The second report changes nothing, and makes no second notice.
+    // Repeating the results changes nothing and creates no second DSN.
     queue.report(term(&queue), &report).await.unwrap();
     settle(&queue).await;
     let waiting = due(&queue, "sender.example/v1").await;
@@ -456,7 +457,7 @@ async fn a_notice_is_stored_with_the_result_that_causes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_notice_and_a_copy_of_one_result_are_stored_once_each() {
+async fn a_dsn_and_a_copy_for_one_result_are_stored_once_each() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     let at = submit(&queue, testing::submission(1, &["a@x.example"], "text")).await;
@@ -516,7 +517,7 @@ async fn operators_hold_schedule_and_delete() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_stays_with_its_node_and_its_partitions() {
+async fn a_directory_keeps_its_node_id_and_partition_count() {
     let dir = TempDir::new().unwrap();
     open(&dir).await.shutdown().await;
     let other = QueueOptions { node: NodeId(2), ..options(dir.path(), 1) };
@@ -528,7 +529,7 @@ async fn a_directory_stays_with_its_node_and_its_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_else_may_read_the_store() {
+async fn the_store_is_readable_only_by_its_owner() {
     let spool = TempDir::new().unwrap();
     let dir = spool.path().join("store");
     Queue::open(options(&dir, 1)).await.unwrap().shutdown().await;
@@ -537,7 +538,7 @@ async fn nobody_else_may_read_the_store() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_is_seen() {
+async fn a_full_disk_causes_backpressure() {
     let dir = TempDir::new().unwrap();
     let full = QueueOptions { min_free_bytes: u64::MAX, ..options(dir.path(), 1) };
     let queue = Queue::open(full).await.unwrap();
@@ -547,7 +548,7 @@ async fn a_full_disk_is_seen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_that_a_member_calls_full_is_filled_no_more() {
+async fn a_full_disk_on_another_member_causes_backpressure() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     let identity = Identity { id: "test".to_owned(), ..Identity::default() };
@@ -574,7 +575,7 @@ async fn a_disk_that_a_member_calls_full_is_filled_no_more() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn too_many_recipients_are_seen() {
+async fn too_many_recipients_cause_backpressure() {
     let dir = TempDir::new().unwrap();
     let few = QueueOptions { max_recipients: Some(2), ..options(dir.path(), 1) };
     let queue = Queue::open(few).await.unwrap();
@@ -624,7 +625,7 @@ async fn a_log_that_is_too_long_is_purged_and_live_messages_stay() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bodies_that_are_sent_at_once_get_into_no_file_but_the_log() {
+async fn bodies_delivered_immediately_are_written_only_to_the_wal() {
     const BYTES: usize = 100_000;
     let dir = TempDir::new().unwrap();
     let queue = Queue::open(options(dir.path(), 1)).await.unwrap();
@@ -632,7 +633,7 @@ async fn bodies_that_are_sent_at_once_get_into_no_file_but_the_log() {
         let at = submit(&queue, testing::submission(id, &["a@x.example"], vec![b'x'; BYTES])).await;
         let results = vec![testing::result(0, Class::Delivered)];
         queue.report(term(&queue), &testing::report(at, results)).await.unwrap();
-        // Three quarters of a buffer.
+        // 30 messages are three quarters of a write buffer.
         if id % 30 == 0 {
             queue.bound_logs().await;
         }
@@ -645,7 +646,7 @@ async fn bodies_that_are_sent_at_once_get_into_no_file_but_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn long_messages_wait_for_each_other_and_short_ones_pass_them() {
+async fn large_messages_wait_for_each_other_and_small_ones_overtake_them() {
     let dir = TempDir::new().unwrap();
     let queue = Queue::open(options(dir.path(), 1)).await.unwrap();
     let places = &queue.members[&GROUP].long_bodies;
@@ -655,16 +656,16 @@ async fn long_messages_wait_for_each_other_and_short_ones_pass_them() {
     let short = submit(&queue, testing::submission(2, &["a@x.example"], "text")).await;
     drop(others);
     let long = long.await.unwrap().locator;
-    assert!(long.index > short.index + 3, "its pieces come after {short}: {long}");
+    assert!(long.index > short.index + 3, "its chunks come after {short}: {long}");
     queue.shutdown().await;
 }
 
-/// Other nodes that are down.
+/// A `Peers` implementation in which all other nodes are down.
 struct Down;
 
 impl Peers for Down {
     fn channel(&self, _: NodeId) -> Result<Channel, String> {
-        // Nobody can listen there.
+        // No process can listen on port 0.
         Ok(Endpoint::from_static("http://127.0.0.1:0").connect_lazy())
     }
 
@@ -678,18 +679,18 @@ impl Peers for Down {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_went_to_a_node_that_is_down_is_stored_nowhere() {
+async fn a_command_for_an_unreachable_node_is_reported_as_not_stored() {
     let dir = TempDir::new().unwrap();
     let options = QueueOptions { peers: Arc::new(Down), ..options(dir.path(), 1) };
     let queue = Queue::open(options).await.unwrap();
     let draft = Draft::expire(Timestamp(1));
     let told = queue.propose_at(NodeId(2), GROUP, &draft, When::Applied).await;
-    assert_eq!(told, Err(Failure::NotLeader), "another partition may have it");
+    assert_eq!(told, Err(Failure::NotLeader), "it is safe to try another partition");
     queue.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_clock_that_is_ahead_brings_back_no_credentials_that_were_revoked() {
+async fn a_clock_that_is_ahead_does_not_undo_a_revocation() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     let days_ago = |days: u64| Timestamp::now() - Duration::from_secs(days * 86_400);
@@ -707,14 +708,14 @@ async fn a_clock_that_is_ahead_brings_back_no_credentials_that_were_revoked() {
     for (change, expected) in [
         (Change::add_pass(&revoked, &pass(days_ago(300))), Changed::Done),
         (Change::revoke_serial(&revoked), Changed::Number(1)),
-        // What has expired is forgotten now.
+        // Adding a certificate deletes the records of expired ones.
         (Change::add_pass(&next, &pass(days_ago(200))), Changed::Done),
     ] {
         assert_eq!(queue.change(change).await, Ok(expected));
     }
     let mut cluster = queue.cluster();
     let seen = cluster.wait_for(|cluster| cluster.passes.contains_key(&next)).await;
-    assert!(seen.unwrap().is_revoked(&revoked), "it opens doors for two months yet");
-    assert!(queue.now() < days_ago(364), "secrets of tickets go by the same time");
+    assert!(seen.unwrap().is_revoked(&revoked), "the certificate is unexpired for another two months");
+    assert!(queue.now() < days_ago(364), "ticket secrets use the same corrected clock");
     queue.shutdown().await;
 }

@@ -1,7 +1,7 @@
-//! Checks the content of a backup before anything of it is proposed. Pure.
+//! Validation of a backup's content before any of it is proposed.
 //!
-//! A committed row that the state machine cannot read stops every node, and a checksum only shows that
-//! a file is unchanged, not that a node wrote it.
+//! A committed row that the state machine cannot read stops every node, and a checksum only shows
+//! that a file is unchanged, not that a node wrote it.
 
 use convoy_base::DAYS_MAX;
 use convoy_config::Bundle;
@@ -16,7 +16,7 @@ use super::Backup;
 /// The largest single item: a configuration of 2 MiB, with its names and its comment.
 pub(super) const ITEM_BYTES: usize = (2 << 20) + (64 << 10);
 
-/// The first defect of a backup.
+/// Validates a backup; the error describes the first defect found.
 pub(super) fn check(backup: &Backup) -> Result<(), String> {
     let voters = backup.replication_factor;
     if voters != 0 && ReplicationFactor::new(voters).is_none() {

@@ -1,35 +1,35 @@
-//! The backup file. Pure.
+//! The backup file format.
 //!
-//! It consists of [`MAGIC`], the version (4 bytes), the length of the content (8 bytes), the content,
-//! and the SHA-256 of everything before it. Numbers are big-endian.
+//! A file consists of [`MAGIC`], the version (4 bytes), the length of the content (8 bytes), the
+//! content, and the SHA-256 of everything before it. Numbers are big-endian.
 
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
 use super::{Backup, check};
 
-/// The largest backup file.
+/// The maximum size of a backup file.
 pub const MAX_FILE_BYTES: usize = convoy_proto::MAX_BACKUP_BYTES;
 
 const MAGIC: &[u8] = b"Convoy backup\n";
-/// The version that is written, and the only one that is read.
+/// The file format version that is written, and the only one that can be read.
 const VERSION: u32 = 1;
 const HEADER_BYTES: usize = MAGIC.len() + 4 + 8;
 const CHECKSUM_BYTES: usize = 32;
 
-/// Why a file cannot be restored or made.
+/// Why a backup file cannot be decoded or encoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FileError {
-    /// It does not begin like a backup.
+    /// The file does not start with the magic bytes of a backup.
     #[error("the file is not a Convoy backup; `mtactl backup` makes one")]
     Foreign,
-    /// It is shorter than its header says.
+    /// The file is shorter than its header says.
     #[error("the backup is truncated: it ends after {0} bytes")]
     Truncated(usize),
     /// The checksum is wrong.
     #[error("the backup is damaged: its checksum does not match")]
     Damaged,
-    /// Another version of the program wrote it.
+    /// The file has an unsupported format version.
     #[error("the backup has file version {0}, and this mtad reads version {VERSION}")]
     Version(u32),
     /// The checksum is right, but no node would have written this content.
@@ -40,11 +40,11 @@ pub enum FileError {
     TooLarge,
 }
 
-/// The file that holds `backup`.
+/// Encodes `backup` as the contents of a backup file.
 ///
 /// # Errors
 ///
-/// When it would be larger than [`MAX_FILE_BYTES`].
+/// Fails if the file would be larger than [`MAX_FILE_BYTES`].
 pub fn encode(backup: &Backup) -> Result<Vec<u8>, FileError> {
     let length = backup.encoded_len();
     if HEADER_BYTES + length + CHECKSUM_BYTES > MAX_FILE_BYTES {
@@ -57,11 +57,11 @@ pub fn encode(backup: &Backup) -> Result<Vec<u8>, FileError> {
     Ok(file)
 }
 
-/// The content of a file, checked so that every item of it can be proposed.
+/// Decodes a backup file and validates it, so that every item can safely be proposed.
 ///
 /// # Errors
 ///
-/// See [`FileError`].
+/// Fails if the file is not a backup, or is truncated, damaged, of another version or invalid.
 pub fn decode(file: &[u8]) -> Result<Backup, FileError> {
     let truncated = || FileError::Truncated(file.len());
     let rest = file.strip_prefix(MAGIC).ok_or(FileError::Foreign)?;

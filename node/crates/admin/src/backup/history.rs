@@ -1,28 +1,28 @@
-//! Which versions of the configuration a restore adds, and under which numbers. Pure.
+//! Restoring the configuration history: which versions are added, and under which numbers.
 //!
-//! The saved active version is added first, with a number that leaves room for the saved history below
-//! it. The history is then filled in without ever becoming active, so no mail goes by an old version.
-//! A cluster without any version keeps the saved numbers.
+//! The backup's active version is added first, with a number that leaves room for the saved history
+//! below it. The history is then filled in without ever becoming active, so no mail is handled
+//! under an old version. A cluster that has no configuration yet keeps the saved numbers.
 
 use convoy_proto::storage as proto;
 use convoy_proto::storage::cluster_change::{Kind, Restore};
 use convoy_state::meta::apply::members::VERSIONS;
 use convoy_state::meta::model::Change;
 
-/// The versions that a restore adds.
+/// The configuration versions that a restore adds.
 #[derive(Debug, Default)]
 pub struct Versions {
     /// The number of the version that is active before the restore; 0 for none.
     before: u64,
-    /// The number of the one that is active after it.
+    /// The number of the version that is active after the restore.
     after: u64,
     active: Option<proto::Configuration>,
-    /// Newest first.
+    /// The older versions to add to the history, newest first.
     earlier: Vec<proto::Configuration>,
 }
 
 impl Versions {
-    /// Both lists are oldest first.
+    /// Compares the saved versions with the current ones. Both lists are ordered oldest first.
     pub(super) fn new(saved: &[proto::Configuration], current: &[proto::Configuration]) -> Self {
         let before = current.last().map_or(0, |active| active.version);
         let Some((last, history)) = saved.split_last() else { return Self::default() };
@@ -32,7 +32,7 @@ impl Versions {
         let after =
             if is_active { before } else { last.version.max(before + missing.len() as u64 + 1) };
         let is_free = |number: &u64| current.iter().all(|has| has.version != *number);
-        // Older versions would be dropped from the history at once.
+        // Versions beyond the history limit would be dropped immediately, so they are not added.
         let numbers = (1..after).rev().take(VERSIONS - 1).filter(is_free);
         let numbered =
             |row: &proto::Configuration, version| proto::Configuration { version, ..row.clone() };
@@ -40,13 +40,14 @@ impl Versions {
         Self { before, after, active: (!is_active).then(|| numbered(last, after)), earlier }
     }
 
-    /// The version that becomes active, unless it is active already.
+    /// The version that the restore activates; `None` if it is already active.
     #[must_use]
     pub const fn active(&self) -> Option<&proto::Configuration> {
         self.active.as_ref()
     }
 
-    /// The change that makes it active. It is refused if another version was pushed meanwhile.
+    /// The change that activates the restored version. It is refused if another version has been
+    /// pushed in the meantime.
     #[must_use]
     pub fn activation(&self) -> Option<Change> {
         self.active.as_ref().map(|row| change(self.before, row))
@@ -62,7 +63,7 @@ impl Versions {
     }
 }
 
-/// Are these the same push, whatever their numbers?
+/// Whether two versions stem from the same push, ignoring their version numbers.
 fn is_same(a: &proto::Configuration, b: &proto::Configuration) -> bool {
     (a.pushed_at, &a.author, &a.comment, &a.files) == (b.pushed_at, &b.author, &b.comment, &b.files)
 }

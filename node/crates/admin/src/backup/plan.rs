@@ -1,4 +1,4 @@
-//! What a restore has to change: the difference between a backup and the current state. Pure.
+//! Restore planning: computes the difference between a backup and the current state.
 //!
 //! A restore adds and overwrites, but removes nothing. Items that have expired since the backup are
 //! left out. A plan made after a complete restore is empty.
@@ -19,7 +19,7 @@ use prost::Message;
 
 use super::{Backup, Versions};
 
-/// A command holds at most this many bytes and items, or one item that is larger.
+/// The size limit of one restore command. A single item that is larger gets a command of its own.
 pub(super) const BATCH_BYTES: usize = 512 << 10;
 const BATCH_ITEMS: usize = 500;
 
@@ -34,7 +34,7 @@ pub enum Kind {
     PausedJobs,
     /// Back-off modes and disabled source addresses.
     Restraints,
-    /// Counts of cold virtual MTAs, by domain.
+    /// Warm-up counters of cold virtual MTAs, by domain.
     WarmUps,
     /// Cached MTA-STS policies.
     StsPolicies,
@@ -42,14 +42,14 @@ pub enum Kind {
     BrokenTls,
     /// Counts and state of TLS reports, by day and domain.
     TlsReports,
-    /// Credentials of operators, and their revocations.
+    /// Operator certificates and their revocations.
     Operators,
     /// The replication factor, if it was ever set.
     ReplicationFactor,
 }
 
 impl Kind {
-    /// The key for programs and the name for people.
+    /// Returns the machine-readable key and the display name of this kind.
     #[must_use]
     pub const fn names(self) -> (&'static str, &'static str) {
         match self {
@@ -70,25 +70,26 @@ impl Kind {
 /// Numbers of items by kind.
 pub type Counts = BTreeMap<Kind, usize>;
 
-/// The changes of a restore.
+/// The changes that a restore has to propose.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// Pauses.
+    /// The queues and jobs to pause.
     pub switches: Vec<SwitchChange>,
-    /// The changes for all kinds without a field of their own, in the order in which it is to be proposed.
+    /// The changes for all kinds that have no field of their own, in the order in which they must
+    /// be proposed.
     pub changes: Vec<Change>,
     /// The configuration and its history.
     pub versions: Versions,
     /// The replication factor, if it differs.
     pub replication_factor: Option<ReplicationFactor>,
-    /// The items that differ.
+    /// The number of items that differ, by kind.
     pub counts: Counts,
-    /// Operators with valid credentials of another cluster, as `NAME (ROLE)`.
+    /// Operators whose valid certificates were issued by another cluster, as `NAME (ROLE)`.
     pub operators_to_renew: BTreeSet<String>,
 }
 
 impl Plan {
-    /// The numbers of items in a backup.
+    /// Counts the items in a backup, by kind.
     #[must_use]
     pub fn contents(backup: &Backup) -> Counts {
         Counts::from([
@@ -105,7 +106,7 @@ impl Plan {
         ])
     }
 
-    /// What `saved`, which has been checked, has to change in `current` at the time `now`.
+    /// Plans the restore of the validated backup `saved` onto the state `current` at time `now`.
     #[must_use]
     pub fn new(saved: &Backup, current: &Backup, now: Timestamp) -> Self {
         let versions = Versions::new(&saved.configurations, &current.configurations);
@@ -138,7 +139,8 @@ impl Plan {
         self.switches.extend(missing.into_iter().map(pause));
     }
 
-    /// A later setting overrides an earlier one, so if any differs, all are repeated in their order.
+    /// Plans the back-off and source settings. A later setting overrides an earlier one, so if any
+    /// differs, all are replayed in their original order.
     fn restraints(&mut self, saved: &Backup, current: &Backup) {
         let has = by_key(&current.restraints, |row| (row.source.clone(), row.queues.clone()));
         let mut rows = effective_restraints(&saved.restraints);
@@ -193,7 +195,8 @@ impl Plan {
         });
     }
 
-    /// Counts are never added up: a second restore would count the same sessions again.
+    /// Plans the TLS report counts. They are never added to existing counts, because a second
+    /// restore would count the same sessions again.
     fn tls_days(&mut self, saved: &Backup, current: &Backup, today: u32) {
         let key = |row: &proto::TlsDay| (row.day, row.domain.clone());
         let has = by_key(&current.tls_days, key);
@@ -205,7 +208,7 @@ impl Plan {
         });
     }
 
-    /// Credentials are valid only in the cluster whose CA has signed them.
+    /// Plans the operator certificates, which are valid only in the cluster whose CA signed them.
     fn operators(&mut self, saved: &Backup, current: &Backup, now: Timestamp) {
         let has = by_key(&current.operators, |row| row.serial.clone());
         let before = self.changes.len();
@@ -247,8 +250,8 @@ impl Plan {
     }
 }
 
-/// The restraints in the order in which they were set. One that frees a queue is kept only as an
-/// exception to an earlier pattern.
+/// Returns the back-off and source settings in the order in which they were made. A setting that
+/// lifts a restriction is kept only if it is an exception to an earlier pattern.
 fn effective_restraints(all: &[proto::Restraint]) -> Vec<proto::Restraint> {
     let pattern = |row: &proto::Restraint| QueuePattern::parse(&row.queues).ok();
     let holding = all.iter().filter(|row| row.holds).filter_map(|row| Some((row, pattern(row)?)));

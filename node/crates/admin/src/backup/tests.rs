@@ -72,7 +72,7 @@ impl Meta {
         Plan::new(&decode(&encode(saved).unwrap()).unwrap(), &self.export(), NOW)
     }
 
-    /// Restores completely; gives the number of items that changed.
+    /// Runs a complete restore and returns the number of items changed.
     fn restore(&mut self, saved: &Backup) -> usize {
         let plan = self.plan(saved);
         plan.switches.iter().for_each(|switch| _ = self.propose(Draft::switch(switch)));
@@ -132,7 +132,7 @@ fn full() -> Backup {
 }
 
 #[test]
-fn every_kind_comes_back_and_a_second_restore_changes_nothing() {
+fn every_kind_is_restored_and_a_second_restore_changes_nothing() {
     let (saved, mut meta) = (full(), Meta::new());
     assert_eq!(meta.restore(&saved), Plan::contents(&saved).values().sum::<usize>());
     let mut restored = meta.export();
@@ -143,7 +143,7 @@ fn every_kind_comes_back_and_a_second_restore_changes_nothing() {
 }
 
 #[test]
-fn the_saved_history_goes_above_the_versions_that_the_cluster_has() {
+fn restored_versions_are_numbered_after_the_existing_ones() {
     let configurations = vec![version(1, "a"), version(2, "b"), version(3, "c")];
     let saved = Backup { configurations, ..Backup::default() };
     let mut meta = Meta::new();
@@ -190,7 +190,7 @@ fn revocations_are_restored_and_never_undone() {
 }
 
 #[test]
-fn operators_of_another_cluster_are_named_and_not_restored() {
+fn operators_of_another_cluster_are_listed_but_not_restored() {
     let plan = Meta::new().plan(&Backup { cluster_id: "other".into(), ..full() });
     assert_eq!(plan.counts[&Kind::Operators], 0);
     assert_eq!(Vec::from_iter(plan.operators_to_renew), ["op1 (admin)"]);
@@ -225,7 +225,7 @@ fn every_flipped_bit_and_every_truncation_is_refused() {
 }
 
 #[test]
-fn a_newer_file_version_is_named() {
+fn a_newer_file_version_is_reported() {
     let mut file = encode(&full()).unwrap();
     file.truncate(file.len() - 32);
     file[17] = 2;

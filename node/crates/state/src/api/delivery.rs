@@ -14,7 +14,7 @@ use crate::model::{BodyFault, Due, FinalDot, Report, Start, Stored, Switches, Wa
 /// Why an outcome or operation was not recorded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReportError {
-    /// This node no longer leads the partition in the term of the attempt.
+    /// This node no longer leads the partition in the term in which the attempt was made.
     #[error("no longer leader")]
     LostLeadership,
     /// The node is stopping, or the store failed.
@@ -25,19 +25,20 @@ pub enum ReportError {
     TooLarge,
 }
 
-/// The way out, for delivery.
+/// The interface through which delivery fetches due recipients and records results.
 pub trait Work: Send + Sync + 'static {
     /// Partitions that this node leads now, with their terms.
     fn led(&self) -> Vec<(GroupId, u64)>;
 
-    /// Waits until queues have new work and takes the list. Wakes for the same queue are merged,
-    /// so the list is bounded by the number of queues. After a partition is gained, every
-    /// non-empty queue of it is in the list.
+    /// Waits until some queues have new work, then removes and returns the list of wake-ups.
+    /// Wake-ups for the same queue are merged, so the list is bounded by the number of queues. When
+    /// this node becomes leader of a partition, all non-empty queues of that partition are in the
+    /// list.
     fn wakes(&self) -> BoxFuture<'_, Vec<Wake>>;
 
-    /// Recipients of `queue` due at or before `now`, earliest first, from `from` on; at most
-    /// `limit`. Recipients of one message with the same due time are adjacent. Recipients that
-    /// were handed out before and are not reported yet are returned again: the caller skips them.
+    /// Returns up to `limit` recipients of `queue` that are due between `from` and `now` inclusive,
+    /// earliest first. Recipients of one message with the same due time are adjacent. Recipients
+    /// that are still in flight are returned again; the caller must skip them.
     fn due(
         &self,
         group: GroupId,
@@ -47,8 +48,8 @@ pub trait Work: Send + Sync + 'static {
         limit: usize,
     ) -> BoxFuture<'_, Vec<Due>>;
 
-    /// What [`Work::due`] gives, perhaps from a message on, and when that is not all that `limit`
-    /// allows, the earliest due time after `now`.
+    /// Like `due`, but can start at a given message. If fewer than `limit` recipients are due, it
+    /// also returns the earliest due time after `now`.
     fn due_page(
         &self,
         group: GroupId,
@@ -58,95 +59,97 @@ pub trait Work: Send + Sync + 'static {
         limit: usize,
     ) -> BoxFuture<'_, (Vec<Due>, Option<Timestamp>)>;
 
-    /// When the oldest message of a partition was received, in whichever queue it waits.
+    /// When the oldest message of a partition was received, across all queues.
     fn first_received(&self, group: GroupId) -> BoxFuture<'_, Option<Timestamp>>;
 
-    /// Loads a message without its bytes; `None` when it is finished.
+    /// Loads a message without its body; `None` if it is finished.
     fn load(&self, locator: Locator) -> BoxFuture<'_, Option<Stored>>;
 
-    /// Loads the bytes of a message; `None` when it is finished.
+    /// Loads the body of a message; `None` if it is finished.
     fn body(&self, locator: Locator) -> BoxFuture<'_, Option<Bytes>>;
 
-    /// Loads a message, with its bytes if they are in memory or no more than `max_bytes`; `None` when it
-    /// is finished.
+    /// Loads a message, including its body if that is cached or no larger than `max_bytes`; `None`
+    /// if the message is finished.
     fn whole(&self, locator: Locator, max_bytes: u64) -> BoxFuture<'_, Option<Whole>>;
 
-    /// Why [`Work::body`] or [`Work::whole`] just returned no bytes for a message that is still
-    /// queued. `None` when no damage to its body is known.
+    /// Why `body` or `whole` just returned no body for a message that is still queued; `None` if
+    /// the body is not known to be damaged.
     fn body_fault(&self, _locator: Locator) -> Option<BodyFault> {
         None
     }
 
-    /// May this node still send for `group` in `term`: it leads, and the quorum lease has not run
-    /// out? Asked before `MAIL FROM` and before the final dot.
+    /// Whether this node may still send for `group` in `term`: it is the leader and its quorum
+    /// lease has not expired. Checked before `MAIL FROM` and before the final dot.
     fn may_send(&self, group: GroupId, term: u64) -> bool;
 
-    /// May a transaction begin for `group` in `term`? Not while the group is being handed over.
+    /// Whether a new SMTP transaction may begin for `group` in `term`. False during a leadership
+    /// transfer.
     fn may_begin(&self, group: GroupId, term: u64) -> bool {
         self.may_send(group, term)
     }
 
-    /// Is this node the one to record results for `group` in `term`? It is while the group is being
-    /// handed over, too.
+    /// Whether this node is the one that records results for `group` in `term`. This remains true
+    /// during a leadership transfer.
     fn is_responsible(&self, group: GroupId, term: u64) -> bool {
         self.led().contains(&(group, term))
     }
 
-    /// Records what an attempt did. Resolves when it is committed and applied, so that what
-    /// [`Work::due`] and [`Work::load`] give from then on knows of it. Written with `term`: a
-    /// report of a leader that has been replaced is refused.
+    /// Records the results of an attempt. Resolves when they are committed and applied, so that
+    /// later calls to `due` and `load` reflect them. `term` acts as a fence: results from a deposed
+    /// leader are refused.
     fn report<'a>(
         &'a self,
         term: u64,
         report: &'a Report,
     ) -> BoxFuture<'a, Result<(), ReportError>>;
 
-    /// Holds the recipients of `report` until an operator releases them, and records its results,
-    /// which are deferrals without rows or mail, as the reason.
+    /// Puts the recipients of `report` on hold until an operator releases them. Its results, which
+    /// must be deferrals without accounting rows or attached mail, are recorded as the reason.
     fn hold<'a>(&'a self, term: u64, report: &'a Report) -> BoxFuture<'a, Result<(), ReportError>>;
 
-    /// Records rows that belong to no message (`tq`).
+    /// Records accounting rows that belong to no message (type `tq`).
     fn record(
         &self,
         group: GroupId,
         records: Vec<Record>,
     ) -> BoxFuture<'_, Result<(), ReportError>>;
 
-    /// The operator's switches, refreshed when they change.
+    /// Watches the pause rules set by operators.
     fn switches(&self) -> tokio::sync::watch::Receiver<Switches>;
 
-    /// Where restraints on queues stand; refreshed when they change. A door behind which there are
-    /// none shows none.
+    /// Watches the cluster metadata, which holds the back-off modes and disabled source addresses.
+    /// The default implementation has none.
     fn restraints(&self) -> tokio::sync::watch::Receiver<Arc<Cluster>> {
         tokio::sync::watch::channel(Arc::default()).1
     }
 }
 
-/// A transaction whose result is not known yet, by the name that [`Doubts::begin`] gave it.
+/// A handle for an in-doubt SMTP transaction, returned by `begin` and passed to `end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// Remembers what is between final dot and report, for delivery. All methods take microseconds.
+/// Tracks SMTP transactions between the final dot and the commit of their result, during which
+/// their outcome is in doubt. All methods take microseconds.
 pub trait Doubts: Send + Sync + 'static {
-    /// The final dot comes next.
+    /// Registers a transaction just before its final dot is sent.
     fn begin(&self, dot: FinalDot) -> Ticket;
 
-    /// The report is committed, or there is nothing to report. When it is not `known` whether the
-    /// server has the message, that is noted with its recipients.
+    /// Ends tracking, once the result is committed or there is none to record. If `known` is false,
+    /// the server may or may not have the message, and the recipients are marked accordingly.
     fn end(&self, ticket: Ticket, known: bool);
 
-    /// May this node, as the leader in `term`, still be about to mark an earlier attempt at
-    /// `message` as unknown?
+    /// Whether this node, as the leader in `term`, may still be about to mark an earlier attempt
+    /// for `message` as unknown.
     fn awaits_mark(&self, _message: Locator, _term: u64) -> bool {
         false
     }
 }
 
-/// Notes attempts whose results are not known.
+/// The interface for recording attempts whose results are unknown.
 pub trait MarkUnknown: Send + Sync + 'static {
-    /// Marks the recipients of `dots`, all in `group`, that `node` sent to. A recipient that was
-    /// reported since is left alone, but counts if a later leader finished it. Gives how many were
-    /// marked or counted; resolves when it is applied.
+    /// Marks the attempts in `dots`, which `node` made for recipients in `group`, as unknown. A
+    /// recipient that has had a result since is not changed, but is counted if a later leader
+    /// finished it. Resolves when applied, with the number of recipients marked or counted.
     fn mark_unknown(
         &self,
         node: NodeId,

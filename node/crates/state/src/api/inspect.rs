@@ -12,86 +12,85 @@ use crate::meta::pause::{SwitchChange, Switched};
 use crate::model::{Oldest, Operation, QueueFigures, Stored, Switches};
 use crate::partition::audit::Audited;
 
-/// What operators ask, for admin.
+/// The interface through which the admin service inspects and changes queues for operators.
 pub trait Inspect: Send + Sync + 'static {
-    /// Figures of every non-empty queue, over all partitions that this node leads.
+    /// Statistics of every non-empty queue, over all partitions that this node leads.
     fn queues(&self) -> Vec<(QueueName, QueueFigures)>;
 
     /// Open recipients per job id.
     fn jobs(&self) -> Vec<(String, QueueFigures)>;
 
-    /// The oldest message of a queue that waits for an attempt, over all partitions that this node
-    /// leads. It is read from the store, and of a long queue only a part.
+    /// The oldest message of a queue that is waiting for an attempt, over all partitions that this
+    /// node leads. This reads from the store, and scans only part of a long queue.
     fn oldest(&self, queue: QueueName) -> BoxFuture<'_, Option<Oldest>>;
 
-    /// When the oldest message of all was received, whatever it waits for. Cheap.
+    /// When the oldest message in any queue was received, regardless of its state. Cheap to call.
     fn oldest_of_all(&self) -> BoxFuture<'_, Option<Timestamp>>;
 
-    /// Messages in order of their locators, after `after`, at most `limit`: for `list` and
-    /// `delete`, which filter page by page.
+    /// Returns up to `limit` messages after `after`, in locator order. Used by `list` and `delete`,
+    /// which filter page by page.
     fn page(&self, after: Option<Locator>, limit: usize) -> BoxFuture<'_, Vec<Stored>>;
 
-    /// Loads the bytes of a message; `None` when it is finished.
+    /// Loads the body of a message; `None` if it is finished.
     fn text(&self, locator: Locator) -> BoxFuture<'_, Option<Bytes>>;
 
-    /// Looks for a message by its id, in all partitions of which this node has a replica.
+    /// Finds a message by its id, in all partitions of which this node has a replica.
     fn find(&self, id: MessageId) -> BoxFuture<'_, Option<Located>>;
 
-    /// Does what an operator asks; resolves when it is committed. Gives the number of recipients
-    /// changed.
+    /// Executes an operator command. Resolves at commit with the number of recipients changed.
     fn operate(&self, operation: Operation) -> BoxFuture<'_, Result<u64, ReportError>>;
 
-    /// The operator's switches.
+    /// The current pause rules.
     fn switches(&self) -> Switches;
 
-    /// Changes a switch; resolves when it is applied where the meta group is led, here a moment
-    /// later.
+    /// Changes the pause rules. Resolves when the meta group's leader has applied the change; this
+    /// node may apply it slightly later.
     fn switch(&self, change: SwitchChange) -> BoxFuture<'_, Result<Switched, ReportError>>;
 }
 
-/// Where a message was found.
+/// A message found by its id.
 #[derive(Clone, Debug)]
 pub struct Located {
-    /// Its position.
+    /// The message's position in the log.
     pub locator: Locator,
-    /// The term in which this node leads its partition, if it does.
+    /// The term in which this node leads the message's partition, if it does.
     pub term: Option<u64>,
-    /// None when all its recipients are finished.
+    /// The stored message; `None` if all its recipients are finished.
     pub stored: Option<Stored>,
 }
 
-/// Which state of a partition is audited, and how.
+/// The parameters of a partition audit.
 #[derive(Clone, Copy, Debug)]
 pub struct AuditPoint {
     /// The partition.
     pub group: GroupId,
-    /// As it is when exactly this entry is applied; now when there is none.
+    /// Audit the state exactly as of this log index; `None` for the current state.
     pub index: Option<u64>,
-    /// Also read bodies.
+    /// Whether to read message bodies too.
     pub bodies: bool,
-    /// How long it may take.
+    /// The timeout of the audit.
     pub most: Duration,
 }
 
-/// Why there is no audit of a replica.
+/// Why a replica could not be audited.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuditError {
-    /// The replica is beyond the entry already: ask for a later one.
+    /// The replica has already applied later entries; retry with a later index.
     #[error("the replica is beyond the entry")]
     TooLate,
-    /// The replica did not come to the entry in time.
-    #[error("the replica did not come to the entry in time")]
+    /// The replica did not reach the requested entry in time.
+    #[error("the replica did not reach the requested log entry in time")]
     NotReached,
-    /// It was not read to its end in the time allowed.
-    #[error("the state could not be read to its end in the time allowed")]
+    /// The audit timed out before the whole state was read.
+    #[error("the audit timed out before the whole state was read")]
     Expired,
-    /// It cannot be read.
+    /// The state cannot be read.
     #[error("{0}")]
     Failed(String),
 }
 
-/// Looks at whole partitions, for operators.
+/// The interface for auditing whole partitions on an operator's request.
 pub trait Examine: Send + Sync + 'static {
-    /// Adds up a partition as it is in one moment.
+    /// Audits a consistent snapshot of a partition.
     fn audit(&self, point: AuditPoint) -> BoxFuture<'_, Result<Audited, AuditError>>;
 }

@@ -12,63 +12,63 @@ use crate::meta::model::warm_up::WarmUp;
 use crate::meta::model::{Change, Changed, Cluster, Configuration, Placement};
 use crate::model::{GroupFigures, Moved};
 
-/// What the meta group knows, for everybody who needs to know of other nodes.
+/// The interface for reading and changing the cluster metadata held by the meta group.
 pub trait Meta: Send + Sync + 'static {
-    /// This node.
+    /// The id of this node.
     fn me(&self) -> NodeId;
 
-    /// The cluster as it is applied here; refreshed when it changes.
+    /// Watches the cluster metadata as applied on this node.
     fn cluster(&self) -> tokio::sync::watch::Receiver<Arc<Cluster>>;
 
-    /// Proposes a change, by way of the leader of the meta group wherever it is. Resolves when it
-    /// is applied there; here a moment later.
+    /// Proposes a change through the meta group's leader, which may be another node. Resolves when
+    /// the leader has applied it; this node may apply it slightly later.
     fn change(&self, change: Change) -> BoxFuture<'_, Result<Changed, ReportError>>;
 
-    /// A version of the shared configuration with its text.
+    /// Reads a version of the shared configuration, including its files.
     fn configuration(&self, version: u64) -> BoxFuture<'_, Option<Configuration>>;
 
-    /// What was counted for TLS reports, from a day and domain on, in their order; at most `limit`.
-    /// A door behind which nothing is counted has none.
+    /// Returns the TLS report counters in order of day and domain, starting at the given pair; at
+    /// most `limit` rows. The default implementation returns none.
     fn tls_days(&self, _from: (u32, String), _limit: usize) -> BoxFuture<'_, Vec<TlsDay>> {
         Box::pin(std::future::ready(Vec::new()))
     }
 
-    /// How far cold virtual MTAs are with each domain. A door behind which nothing is counted has
-    /// none.
+    /// Returns the warm-up counters of each cold virtual MTA and domain. The default implementation
+    /// returns none.
     fn warm_ups(&self) -> BoxFuture<'_, Vec<WarmUp>> {
         Box::pin(std::future::ready(Vec::new()))
     }
 
-    /// The node that leads `group`, as far as it is known here.
+    /// The leader of `group`, as far as this node knows.
     fn leader(&self, group: GroupId) -> Option<NodeId>;
 
-    /// The time for what all nodes share: by the clocks of most of them, where that of this node is far
-    /// off.
+    /// The time to use for shared state: this node's clock, or that of the majority of nodes if the
+    /// local clock is far off.
     fn now(&self) -> Timestamp {
         Timestamp::now()
     }
 }
 
-/// The Raft groups of this node, for the one who keeps them where they should be.
+/// The interface through which the placement controller manages this node's Raft groups.
 pub trait Groups: Send + Sync + 'static {
-    /// How every group stands here.
+    /// The status of every group on this node.
     fn figures(&self) -> Vec<GroupFigures>;
 
-    /// Voters that could lead `group` at once, if this node leads it: they have been heard of just
-    /// now and have its log.
+    /// The voters that could take over `group` immediately, if this node leads it: they have
+    /// responded recently and their logs are up to date.
     fn successors(&self, group: GroupId) -> Vec<NodeId>;
 
-    /// Makes one step towards `placement`, as the leader of `group`.
+    /// As the leader of `group`, makes one membership change towards `placement`.
     fn move_to(&self, group: GroupId, placement: Placement)
     -> BoxFuture<'_, Result<Moved, String>>;
 
-    /// Takes no new work from `group`: it is about to be handed over. False when none was taken yet:
-    /// it is not led here, or was won a moment ago.
+    /// Stops taking new work from `group` before a leadership transfer. Returns false if no work
+    /// had been taken: this node is not the leader, or was only just elected.
     fn retire(&self, group: GroupId) -> bool;
 
-    /// Takes work from `group` again, if it is still led here.
+    /// Resumes taking work from `group`, if this node still leads it.
     fn resume(&self, group: GroupId);
 
-    /// Asks `to` to lead `group`. The answer is not waited for.
+    /// Starts a leadership transfer of `group` to `to`, without waiting for the result.
     fn transfer(&self, group: GroupId, to: NodeId) -> BoxFuture<'_, Result<(), String>>;
 }

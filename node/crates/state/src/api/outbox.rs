@@ -7,16 +7,16 @@ use futures_util::future::BoxFuture;
 use super::ReportError;
 use crate::model::{OutboxPosition, OutboxRow};
 
-/// The way of accounting rows, for the streamer.
+/// The interface through which the accounting streamer reads and acknowledges accounting rows.
 pub trait Outbox: Send + Sync + 'static {
     /// Partitions whose outbox this node streams (those it leads).
     fn led(&self) -> Vec<GroupId>;
 
-    /// Waits until some outbox has rows that were not there before.
+    /// Waits until any outbox has new rows.
     fn changed(&self) -> BoxFuture<'_, ()>;
 
-    /// Rows after `after`, in order, at most `limit`. The page may end earlier, with the row that
-    /// makes it 256 KiB long.
+    /// Returns up to `limit` rows after `after`, in order. The page ends early with the row that
+    /// brings it to 256 KiB.
     fn rows(
         &self,
         group: GroupId,
@@ -24,7 +24,7 @@ pub trait Outbox: Send + Sync + 'static {
         limit: usize,
     ) -> BoxFuture<'_, Vec<OutboxRow>>;
 
-    /// Drops rows up to and including `upto`: the collector has them on stable storage.
+    /// Deletes rows up to and including `upto`, once the collector has them on stable storage.
     fn acknowledge(
         &self,
         group: GroupId,
@@ -32,7 +32,7 @@ pub trait Outbox: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<(), ReportError>>;
 }
 
-/// The log of a group, for the collector.
+/// The interface through which the accounting collector appends to a group's Raft log.
 pub trait Propose: Send + Sync + 'static {
     /// The term in which this node leads `group`, if it does.
     fn leads(&self, group: GroupId) -> Option<u64>;

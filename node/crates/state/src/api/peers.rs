@@ -5,21 +5,22 @@ use std::collections::BTreeMap;
 use convoy_base::id::NodeId;
 use tonic::transport::Channel;
 
-/// The longest message between nodes, in bytes: an entry of one long command and its bodies.
+/// The maximum size of a message between nodes, in bytes. It must hold an entry with one large
+/// command and its bodies.
 pub const MESSAGE_BYTES: usize = 64 << 20;
 
-/// The way to other nodes. The cluster's transport implements it.
+/// Connections to other nodes. The cluster transport implements this trait.
 pub trait Peers: Send + Sync + 'static {
-    /// The connection for control and log entries. The error says why there is none.
+    /// The connection for control messages and log entries. The error says why there is none.
     fn channel(&self, node: NodeId) -> Result<Channel, String>;
 
-    /// The connection for what is long.
+    /// The connection for bulk transfers, such as snapshots and bodies.
     fn bulk(&self, node: NodeId) -> Result<Channel, String>;
 
-    /// Where nodes are, `HOST:PORT` each. Nodes that are not named are not known any more.
+    /// Sets the `HOST:PORT` address of each node. Nodes that are not listed are forgotten.
     fn learn(&self, addresses: &BTreeMap<NodeId, String>);
 
-    /// Makes the connections to a node anew: calls have failed again and again.
+    /// Re-establishes the connections to a node after repeated failures.
     fn renew(&self, node: NodeId);
 
     /// Nodes whose addresses are known.
@@ -27,14 +28,14 @@ pub trait Peers: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Has the connection for control to a node been ended by the other side, and none been made
-    /// since? Its program has ended then, or the way to it is broken.
+    /// Whether the control connection to a node was closed from the other side and has not been
+    /// re-established. This means that its process has exited or the network path is broken.
     fn is_lost(&self, _node: NodeId) -> bool {
         false
     }
 }
 
-/// The peers of a node that is alone.
+/// The `Peers` implementation of a standalone node, which has no peers.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Alone;
 

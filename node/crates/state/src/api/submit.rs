@@ -4,18 +4,18 @@ use futures_util::future::BoxFuture;
 
 use crate::model::{Accepted, Pressure, Submission, SubmitError};
 
-/// The way in, for ingress.
+/// The interface through which ingress submits messages.
 pub trait Inbox: Send + Sync + 'static {
-    /// Stores a message on a majority. Resolves at commit; only then may `250` be sent.
+    /// Stores a message on a quorum of replicas. Resolves at commit; only then may `250` be sent.
     ///
-    /// Cancel-safe in the sense that dropping the future never stores half a message: it is stored
-    /// wholly or not at all.
+    /// Cancel-safe: if the future is dropped, the message is stored either completely or not at
+    /// all.
     fn submit(&self, submission: Submission) -> BoxFuture<'_, Result<Accepted, SubmitError>>;
 
-    /// The same for a message whose id is made of what brings it, and is the same when that brings it
-    /// again, after a restart too. It is always stored in the partition that its id names, which
-    /// recognises it for ten minutes, and for the first minute after a start whatever its age. An
-    /// inbox that remembers nothing stores it twice.
+    /// Like `submit`, for a message whose id is derived from its source and is therefore the same
+    /// when it is submitted again, even after a restart. The id determines the partition, which
+    /// detects the duplicate for ten minutes, and regardless of age during the first minute after
+    /// startup. The default implementation does not deduplicate.
     fn submit_once(&self, submission: Submission) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
         self.submit(submission)
     }

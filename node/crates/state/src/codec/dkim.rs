@@ -1,4 +1,4 @@
-//! What messages say about their signatures, to and from protocol buffers.
+//! Protobuf encoding of per-message DKIM options.
 
 use convoy_message::{DkimWishes, KeyText};
 use convoy_proto::storage as proto;
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wishes_come_back_as_they_were() {
+    fn dkim_options_round_trip() {
         let some = |text: &str| Some(text.to_owned());
         let full = DkimWishes {
             selector: some("s"),

@@ -10,13 +10,13 @@ use super as codec;
 use crate::api::MESSAGE_BYTES;
 use crate::model::{RecipientResult, Report};
 
-/// Largest entry that is ever appended. A message between nodes has room for it and for the
+/// The maximum size of a log entry. A message between nodes has room for one such entry plus the
 /// earlier entries of a replication batch.
 pub const MAX_ENTRY_BYTES: usize = MESSAGE_BYTES / 4;
-/// Commands that can be split are split at this size: longer entries hold up heartbeats on a busy
-/// node.
+/// Commands that can be split are split at this size, because larger entries delay heartbeats on a
+/// busy node.
 pub const SPLIT_BYTES: usize = 1 << 20;
-/// A read of the outbox ends with the row that reaches this size.
+/// The size limit of one outbox read; the row that reaches the limit is the last one returned.
 pub const OUTBOX_PAGE_BYTES: usize = 256 << 10;
 /// Upper bound for the tags, lengths and numbers around one item of a command.
 pub const ITEM_OVERHEAD_BYTES: usize = 96;
@@ -51,8 +51,9 @@ pub fn result_bytes(result: &RecipientResult) -> usize {
     ITEM_OVERHEAD_BYTES + reply.len() + reason.len() + mta.len() + row + queue
 }
 
-/// Splits a report by bytes. A report with a DSN or a copy stays whole, because that mail must be
-/// in the same entry as its results; delivery builds such reports within the limit.
+/// Splits delivery results by size. Results that come with a DSN or a copy of the message are not
+/// split, because that mail must be in the same entry as the results; delivery keeps those within
+/// the limit.
 pub fn split_report(report: Report) -> Vec<Report> {
     if report.with_results().is_some() {
         return vec![report];
@@ -82,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_of_a_report_encode_within_the_limit_and_lose_no_result() {
+    fn split_results_fit_the_size_limit_and_none_is_lost() {
         let long = |number| {
             let mut result = testing::result(number, Class::Deferred);
             result.outcome.reply = "x".repeat(1000);

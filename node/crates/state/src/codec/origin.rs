@@ -1,4 +1,4 @@
-//! Where messages come from, to and from protocol buffers.
+//! Protobuf encoding of a message's origin (SMTP, HTTP API or pickup directory).
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -23,7 +23,7 @@ fn read_ip(bytes: &[u8]) -> Result<IpAddr> {
     Ok(v6.into())
 }
 
-/// None for what the cluster made itself.
+/// Encodes an origin; `None` for mail that the cluster generated itself.
 pub(super) fn origin(origin: &Origin) -> Option<proto::SmtpOrigin> {
     match origin {
         Origin::Internal => None,

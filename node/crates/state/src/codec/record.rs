@@ -1,4 +1,4 @@
-//! Accounting records.
+//! Protobuf encoding of accounting records.
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
@@ -35,13 +35,13 @@ const fn read_record_type(kind: proto::RecordType) -> Result<RecordType> {
     })
 }
 
-/// A record, encoded: nobody looks into it on its way to the collector.
+/// Encodes an accounting record. It stays encoded until it reaches the collector.
 #[must_use]
 pub fn record(r: &Record) -> Bytes {
     encode_record(r.clone())
 }
 
-/// The same for a record that is not needed any more: none of its texts is copied before.
+/// Encodes an accounting record by value, which avoids cloning its strings.
 #[must_use]
 pub fn encode_record(r: Record) -> Bytes {
     let fields = proto::Record {
@@ -108,7 +108,7 @@ fn read_headers(headers: Vec<proto::Header>) -> Vec<(String, String)> {
     headers.into_iter().map(|header| (header.name, header.value)).collect()
 }
 
-/// Reads an encoded record.
+/// Decodes an accounting record.
 pub fn read_record(bytes: &[u8]) -> Result<Record> {
     let r = proto::Record::decode(bytes).map_err(|_| Unreadable("record"))?;
     Ok(Record {
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_reads_back() {
+    fn a_record_round_trips() {
         for kind in RecordType::ALL {
             let mut r = Record::new(kind, Timestamp(5));
             r.message = Some(MessageId(7));

@@ -1,4 +1,4 @@
-//! The machine of group `meta`: the operator's switches, and what is known of the cluster.
+//! The state machine of the meta group, which holds the pause rules and the cluster metadata.
 
 mod ca_rotation;
 pub mod export;
@@ -29,7 +29,8 @@ use crate::model::Switches;
 
 const SWITCHES: &[u8] = b"switches";
 
-/// The machine. Who watches switches and cluster sees them when they are applied.
+/// The meta group's state machine. It publishes the pause rules and cluster metadata to watchers as
+/// they are applied.
 pub struct MetaMachine {
     formats: Formats,
     switches: Switches,
@@ -38,7 +39,7 @@ pub struct MetaMachine {
     show_cluster: watch::Sender<Arc<Cluster>>,
 }
 
-/// What the machine shows.
+/// Watch channels for the state that the meta state machine publishes.
 #[derive(Clone)]
 pub struct MetaView {
     pub switches: watch::Receiver<Switches>,
@@ -46,12 +47,12 @@ pub struct MetaView {
 }
 
 impl MetaMachine {
-    /// A machine and what it shows.
+    /// Creates the state machine and the channels on which it publishes.
     pub fn new() -> (Self, MetaView) {
         Self::reading(FORMATS)
     }
 
-    /// One of a program that reads these formats.
+    /// Creates a state machine that behaves like a version that reads `formats`.
     fn reading(formats: Formats) -> (Self, MetaView) {
         let (show_switches, switches) = watch::channel(Switches::default());
         let (show_cluster, cluster) = watch::channel(Arc::default());

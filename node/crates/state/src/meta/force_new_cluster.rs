@@ -4,9 +4,9 @@ use convoy_base::id::{GroupId, NodeId};
 
 use super::model::{Change, Cluster, Placement, Standing};
 
-/// What the cluster has to hear: every group is where it belongs, this node stays, and the others are no
-/// members any more. In this order: a node that was to leave can stay when it alone has everything, and
-/// somebody must stay when the others go.
+/// The changes that place every group on this node, make it active, and remove the other members.
+/// The order matters: a node that was being removed can become active only once it holds all
+/// replicas, and one member must remain before the others can be removed.
 pub fn without_others(me: NodeId, cluster: &Cluster) -> Vec<Change> {
     let others = || cluster.members.keys().copied().filter(move |node| *node != me);
     let here = Placement { voters: vec![me], ..Placement::default() };

@@ -1,8 +1,8 @@
-//! What the meta group knows of the cluster: members, placement of groups, the shared
-//! configuration, secrets. Every node has it, since every node keeps a replica of that group.
+//! Cluster metadata held by the meta group: members, group placement, the shared configuration and
+//! secrets. Every node has a replica of this group.
 //!
-//! [`Cluster`] is read; [`Change`] is proposed. A change that does not fit the state is refused by
-//! the machine and changes nothing.
+//! Callers read a [`Cluster`] and propose a [`Change`]. The state machine refuses a change that is
+//! invalid in the current state; such a change has no effect.
 
 mod ca_rotation;
 mod codec;
@@ -34,55 +34,57 @@ use super::throttle::Restraints;
 /// The default replication factor. [`Cluster::replication_factor`] is the one in effect.
 pub const REPLICAS: usize = 3;
 
-/// The cluster as it is known here.
+/// The cluster metadata as applied on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
-    /// None while the node is alone and no cluster was founded.
+    /// The cluster's id and CA; `None` on a standalone node, before a cluster is bootstrapped.
     pub identity: Option<Identity>,
-    /// Members by number.
+    /// The members, by node id.
     pub members: BTreeMap<NodeId, Member>,
-    /// The number of the next member. Smaller numbers were given, and are never given again.
+    /// The node id of the next member. Smaller ids have been assigned and are never reused.
     pub next_node: u64,
-    /// Join tokens that are not spent, by SHA-256.
+    /// Unused join tokens, by their SHA-256 hash.
     pub tokens: BTreeMap<[u8; 32], Token>,
-    /// Where groups should be. Groups without an entry stay where they are.
+    /// The target placement of each group. Groups without an entry are not moved.
     pub placement: BTreeMap<GroupId, Placement>,
     /// How many voters each group should have.
     pub replication_factor: ReplicationFactor,
     /// The configuration that all nodes share, if one was pushed.
     pub configuration: Option<Configuration>,
-    /// Versions of it, oldest first, without their texts; the last one is active.
+    /// The versions of the shared configuration, oldest first and without their files; the last one
+    /// is active.
     pub history: Vec<VersionNote>,
-    /// Secrets of session tickets, newest last.
+    /// Secrets for TLS session tickets, newest last.
     pub ticket_secrets: Vec<TicketSecret>,
     /// Hosts whose TLS is broken, by address and by whether certificates had to verify.
     pub broken_tls: BTreeMap<(SocketAddr, bool), BrokenHost>,
-    /// Credentials of operators that have not expired.
+    /// Unexpired operator certificates, by serial number.
     pub passes: BTreeMap<Serial, OperatorPass>,
     /// MTA-STS policies by domain.
     pub sts_policies: Arc<BTreeMap<String, StsPolicy>>,
-    /// How it stands with TLS reports, by day (since 1970) and domain.
+    /// The state of each TLS report, by day (since 1970) and domain.
     pub tls_days: Arc<BTreeMap<(u32, String), ReportState>>,
     /// Back-off mode of queues, and source addresses that they must not use.
     pub restraints: Arc<Restraints>,
-    /// Formats up to this one may be proposed: every member reads them.
+    /// The cluster format version: the newest format that may be proposed. Every member can read
+    /// it.
     pub level: u32,
     /// Log index of the last change.
     pub index: u64,
 }
 
-/// Name and authority of a cluster.
+/// The id and CA of a cluster.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Identity {
-    /// A random name; certificates carry it.
+    /// A random id, which is included in the cluster's certificates.
     pub id: String,
-    /// The authority's certificate.
+    /// The CA certificate.
     pub authority_certificate_pem: String,
-    /// The authority's key.
+    /// The CA's private key.
     pub authority_key_pem: String,
-    /// When it was founded.
+    /// When the cluster was bootstrapped.
     pub founded_at: Timestamp,
-    /// While one authority takes the place of another.
+    /// The next or previous CA, during a CA rotation.
     pub other: Option<OtherAuthority>,
 }
 
@@ -93,107 +95,108 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// Where a member is in its life.
+/// The lifecycle state of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Standing {
-    /// Takes mail, leads, sends.
+    /// The member accepts mail, leads groups and delivers.
     #[default]
     Active,
-    /// Leads nothing and takes no mail, but keeps its replicas.
+    /// The member leads no group and accepts no mail, but keeps its replicas.
     Draining,
-    /// Its replicas move to other nodes; then it is forgotten.
+    /// The member's replicas are being moved to other nodes; it is then removed from the cluster.
     Removing,
 }
 
 /// A member of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
-    /// `HOST:PORT` of its cluster listener.
+    /// `HOST:PORT` of the member's cluster listener.
     pub address: String,
-    /// Its host name.
+    /// The member's host name.
     pub name: String,
-    /// Where it is in its life.
+    /// The member's lifecycle state.
     pub standing: Standing,
-    /// Formats up to this one are read by it.
+    /// The newest format version that the member can read.
     pub level: u32,
-    /// Version of its program.
+    /// The member's software version.
     pub version: String,
-    /// Source addresses that exist on it.
+    /// The source addresses that exist on the member.
     pub egress_addresses: BTreeSet<IpAddr>,
-    /// Why it does not run with the active configuration; empty when it does.
+    /// Why the member rejected the active configuration; empty if it is using it.
     pub configuration_refused: String,
-    /// The version that it runs with.
+    /// The configuration version that the member is using.
     pub configuration_version: u64,
-    /// When it was admitted.
+    /// When the member was admitted to the cluster.
     pub admitted_at: Timestamp,
-    /// The member whose place it takes.
+    /// The member that this one replaces.
     pub replaces: Option<NodeId>,
-    /// By which it was admitted; none for the first node.
+    /// The claim with which the member joined, used to recognise a repeated join request; `None`
+    /// for the first node.
     pub claim: Option<[u8; 32]>,
-    /// It is about to stop, and leads nothing until it starts again.
+    /// Whether the member is shutting down. It leads no group until it restarts.
     pub leaving: bool,
-    /// Stands for the authorities that it trusts.
+    /// A fingerprint of the CA certificates that the member trusts.
     pub trust: String,
-    /// There is no room for more mail on its disk.
+    /// Whether the member's disk is too full to accept mail.
     pub disk_full: bool,
-    /// Its `cluster-zone`.
+    /// The member's `cluster-zone`.
     pub zone: Option<String>,
 }
 
 /// A join token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Token {
-    /// Not good any more from then on.
+    /// When the token expires.
     pub expires_at: Timestamp,
-    /// The member that the new node takes the place of.
+    /// The member that the joining node replaces.
     pub replaces: Option<NodeId>,
 }
 
-/// Where a group should be.
+/// The target placement of a Raft group: the nodes that should hold its replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Placement {
-    /// The first one is the preferred leader.
+    /// The voting replicas; the first one is the preferred leader.
     pub voters: Vec<NodeId>,
     /// Replicas that do not vote.
     pub learners: Vec<NodeId>,
-    /// The group's members are these.
+    /// Whether the group's actual membership matches this placement.
     pub reached: bool,
 }
 
 /// A version of the shared configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configuration {
-    /// Counted from 1.
+    /// The version number, starting at 1.
     pub version: u64,
-    /// When it was pushed.
+    /// When this version was pushed.
     pub pushed_at: Timestamp,
-    /// Who pushed it.
+    /// The operator that pushed this version.
     pub author: String,
-    /// Why.
+    /// The comment given with the push.
     pub comment: String,
-    /// Name and text of the main file, then of those that it includes.
+    /// The name and text of the main file, followed by those of the included files.
     pub files: Vec<(String, String)>,
 }
 
-/// A version without its text.
+/// The metadata of a configuration version, without its files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VersionNote {
-    /// Counted from 1.
+    /// The version number, starting at 1.
     pub version: u64,
-    /// When it was pushed.
+    /// When this version was pushed.
     pub pushed_at: Timestamp,
-    /// Who pushed it.
+    /// The operator that pushed this version.
     pub author: String,
-    /// Why.
+    /// The comment given with the push.
     pub comment: String,
 }
 
-/// A secret from which keys of session tickets are made.
+/// A secret from which TLS session ticket keys are derived.
 #[derive(Clone, PartialEq, Eq)]
 pub struct TicketSecret {
     /// The secret.
     pub secret: [u8; 32],
-    /// Used from then on.
+    /// When the secret comes into use.
     pub from: Timestamp,
 }
 
@@ -207,22 +210,22 @@ impl fmt::Debug for TicketSecret {
 /// A host whose TLS failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokenHost {
-    /// Where it is.
+    /// The host's IP address and port.
     pub host: SocketAddr,
-    /// It failed where certificates had to verify.
+    /// Whether the failure occurred with certificate verification required.
     pub verifies: bool,
-    /// Remembered until then.
+    /// When this record expires.
     pub until: Timestamp,
-    /// Its name.
+    /// The host name.
     pub name: String,
-    /// What went wrong.
+    /// Why TLS failed.
     pub reason: String,
-    /// When it did.
+    /// When TLS failed.
     pub at: Timestamp,
 }
 
 impl BrokenHost {
-    /// Does an operator's word mean it: its name, its address, or `*`?
+    /// Whether an operator's argument matches this host: its name, its address, or `*`.
     #[must_use]
     pub fn is_meant_by(&self, word: &str) -> bool {
         let word = word.trim_end_matches('.');
@@ -235,13 +238,13 @@ impl BrokenHost {
 }
 
 impl Cluster {
-    /// Members that may lead and take mail.
+    /// The members that may lead groups and accept mail.
     pub fn active(&self) -> impl Iterator<Item = NodeId> + '_ {
         let active = |(id, member): (&NodeId, &Member)| member.is_active().then_some(*id);
         self.members.iter().filter_map(active)
     }
 
-    /// Has a member that is being removed no replica any more?
+    /// Whether `node` is being removed and no longer holds any replica.
     #[must_use]
     pub fn may_forget(&self, node: NodeId) -> bool {
         let gone = |placement: &Placement| placement.reached && !placement.names(node);
@@ -249,7 +252,7 @@ impl Cluster {
             && self.placement.values().all(gone)
     }
 
-    /// Has this member all replicas, and nobody else any?
+    /// Whether `node` is the only replica of every group.
     #[must_use]
     pub fn has_all_alone(&self, node: NodeId) -> bool {
         let alone = |placement: &Placement| {
@@ -258,8 +261,8 @@ impl Cluster {
         !self.placement.is_empty() && self.placement.values().all(alone)
     }
 
-    /// Members whose place another one has taken, each with that one, and that are not on their way
-    /// out yet.
+    /// Returns pairs of a replaced member and its replacement, where the removal of the replaced
+    /// member has not begun yet.
     pub fn replaced(&self) -> impl Iterator<Item = (NodeId, NodeId)> + '_ {
         let stays = |node: &NodeId| {
             self.members.get(node).is_some_and(|member| member.standing != Standing::Removing)
@@ -268,7 +271,7 @@ impl Cluster {
         new.filter_map(move |(id, member)| Some((member.replaces.filter(stays)?, *id)))
     }
 
-    /// Who has this source address.
+    /// The members that have this source address, except those that are being removed.
     pub fn owners(&self, address: IpAddr) -> impl Iterator<Item = NodeId> + '_ {
         let owns = move |(_, member): &(&NodeId, &Member)| {
             member.egress_addresses.contains(&address) && member.standing != Standing::Removing
@@ -277,45 +280,46 @@ impl Cluster {
     }
 }
 
-/// A change that can be proposed.
+/// A change to the cluster metadata that can be proposed to the meta group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change(pub proto::ClusterChange);
 
-/// What became of a change.
+/// The outcome of a proposed change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Changed {
-    /// It is in the state.
+    /// The change was applied.
     Done,
-    /// It is in the state; its number is this: of a new member, or of a new version.
+    /// The change was applied and produced a number, such as a new node id or configuration
+    /// version.
     Number(u64),
-    /// It did not fit the state.
+    /// The change was invalid in the current state and had no effect.
     Refused,
 }
 
-/// What a node says of itself.
+/// The properties that a node reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Description {
-    /// `HOST:PORT` of its cluster listener.
+    /// `HOST:PORT` of the node's cluster listener.
     pub address: String,
-    /// Its host name.
+    /// The node's host name.
     pub name: String,
-    /// Formats up to this one are read by it.
+    /// The newest format version that the node can read.
     pub level: u32,
-    /// Version of its program.
+    /// The node's software version.
     pub version: String,
-    /// Source addresses that exist on it.
+    /// The source addresses that exist on the node.
     pub egress_addresses: BTreeSet<IpAddr>,
-    /// Why it does not run with the active configuration; empty when it does.
+    /// Why the node rejected the active configuration; empty if it is using it.
     pub configuration_refused: String,
-    /// The version that it runs with.
+    /// The configuration version that the node is using.
     pub configuration_version: u64,
-    /// It is about to stop, and leads nothing until it starts again.
+    /// Whether the node is shutting down. It leads no group until it restarts.
     pub leaving: bool,
-    /// Stands for the authorities that it trusts ([`trust_mark`]).
+    /// A fingerprint of the CA certificates that the node trusts.
     pub trust: String,
-    /// There is no room for more mail on its disk.
+    /// Whether the node's disk is too full to accept mail.
     pub disk_full: bool,
-    /// Its `cluster-zone`.
+    /// The node's `cluster-zone`.
     pub zone: Option<String>,
 }
 
@@ -324,7 +328,7 @@ fn change(kind: Kind) -> Change {
 }
 
 impl Change {
-    /// Founds the cluster with its first member. Refused when there is one already.
+    /// Bootstraps the cluster with its first member. Refused if a cluster already exists.
     #[must_use]
     pub fn found(identity: &Identity, node: NodeId, first: &Description) -> Self {
         let member = Member {
@@ -342,7 +346,7 @@ impl Change {
         }))
     }
 
-    /// Adds a join token, known by its SHA-256.
+    /// Adds a join token, identified by its SHA-256 hash.
     #[must_use]
     pub fn add_token(hash: [u8; 32], expires_at: Timestamp, replaces: Option<NodeId>) -> Self {
         change(Kind::AddToken(proto::cluster_change::AddToken {
@@ -352,9 +356,9 @@ impl Change {
         }))
     }
 
-    /// Spends a token; gives the number of the new member. Refused when the token is unknown or
-    /// expired. Repeated with the same claim, which nobody else can make, it gives the same number:
-    /// an answer may get lost.
+    /// Admits a node by consuming a join token, and yields the new node id. Refused if the token is
+    /// unknown or expired. Because the reply can be lost, a retry with the same `claim`, which only
+    /// the joining node can produce, yields the same id.
     #[must_use]
     pub fn admit(
         token_hash: [u8; 32],
@@ -375,7 +379,8 @@ impl Change {
         }))
     }
 
-    /// What a member says of itself. Refused for a node that is no member, and without an address.
+    /// Updates the properties that a member reports about itself. Refused if the node is not a
+    /// member or the address is empty.
     #[must_use]
     pub fn describe(node: NodeId, description: &Description) -> Self {
         change(Kind::Describe(proto::cluster_change::Describe {
@@ -394,20 +399,20 @@ impl Change {
         }))
     }
 
-    /// Drains a member, takes it back, or begins its removal.
+    /// Drains a member, makes it active again, or begins its removal.
     #[must_use]
     pub fn set_standing(node: NodeId, standing: Standing) -> Self {
         let standing = i32::from(proto::Standing::from(standing));
         change(Kind::SetStanding(proto::cluster_change::SetStanding { node_id: node.0, standing }))
     }
 
-    /// Forgets a member that is being removed. Refused while a placement names it.
+    /// Completes the removal of a member. Refused while any placement includes it.
     #[must_use]
     pub fn forget(node: NodeId) -> Self {
         change(Kind::Forget(proto::cluster_change::Forget { node_id: node.0 }))
     }
 
-    /// Says where a group should be. Refused when it names a node that is no member.
+    /// Sets the target placement of a group. Refused if it includes a node that is not a member.
     #[must_use]
     pub fn place(group: GroupId, placement: &Placement) -> Self {
         change(Kind::Place(proto::cluster_change::Place {
@@ -416,7 +421,8 @@ impl Change {
         }))
     }
 
-    /// Says that a group is where it should be. Refused when it should be elsewhere by now.
+    /// Records that a group has reached `placement`. Refused if the target has changed in the
+    /// meantime.
     #[must_use]
     pub fn reached(group: GroupId, placement: &Placement) -> Self {
         change(Kind::Reached(proto::cluster_change::Place {
@@ -425,8 +431,9 @@ impl Change {
         }))
     }
 
-    /// Makes a new version of the shared configuration active; gives its number. `version` of
-    /// `configuration` is ignored. Refused when another version than `expected` is active (0: none).
+    /// Activates a new version of the shared configuration and yields its number;
+    /// `configuration.version` is ignored. Refused unless the active version is `expected` (0 for
+    /// none).
     #[must_use]
     pub fn configure(expected: u64, configuration: &Configuration) -> Self {
         change(Kind::Configure(proto::cluster_change::Configure {
@@ -443,7 +450,7 @@ impl Change {
         }))
     }
 
-    /// Remembers hosts whose TLS is broken.
+    /// Records hosts whose TLS is broken.
     #[must_use]
     pub fn broken_tls(hosts: &[BrokenHost]) -> Self {
         change(Kind::BrokenTls(proto::cluster_change::BrokenTls {
@@ -452,7 +459,8 @@ impl Change {
         }))
     }
 
-    /// Forgets broken hosts of this name or address; `*` for all. Gives their number.
+    /// Clears the broken-TLS records of hosts with this name or address (`*` for all), and yields
+    /// their number.
     #[must_use]
     pub fn forget_broken_tls(host: &str) -> Self {
         change(Kind::BrokenTls(proto::cluster_change::BrokenTls {
@@ -461,7 +469,8 @@ impl Change {
         }))
     }
 
-    /// Lets a newer format be written, for good. Refused while a member does not read it.
+    /// Permanently raises the cluster format version. Refused if any member cannot read that
+    /// format.
     #[must_use]
     pub fn raise_level(level: u32) -> Self {
         change(Kind::RaiseLevel(proto::cluster_change::RaiseLevel { level }))

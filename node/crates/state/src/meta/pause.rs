@@ -1,56 +1,57 @@
-//! Changes of the operator's switches: paused queues and jobs. Pure.
+//! Changes to the pause rules, by which operators pause queues and jobs.
 //!
-//! A change names one pattern or job and is applied to the switches as they are then, so that
-//! operators at two nodes do not undo what the other did.
+//! A change names one pattern or job and is applied to the rules as they are at that point, so that
+//! operators on two nodes do not undo each other's changes.
 
 use super::queue_pattern::QueuePattern;
 use crate::model::Switches;
 
-/// Patterns kept per switch. They are replicated and looked through for each queue.
+/// The maximum number of paused patterns, and of paused jobs. They are replicated, and searched for
+/// every queue.
 pub const MOST_PATTERNS: usize = 1000;
 
-/// Which switch.
+/// The kind of a pause rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Switch {
-    /// Queues that are paused.
+    /// Paused queues, by pattern.
     PausedQueues,
-    /// Jobs that are paused.
+    /// Paused jobs, by name.
     PausedJobs,
 }
 
-/// What is done with it.
+/// Whether a change pauses or resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
-    /// Adds a pattern or job.
+    /// Pauses: adds a pattern or job.
     On,
-    /// Takes away the patterns that a pattern covers, or a job.
+    /// Resumes: removes a job, or all patterns that the given pattern covers.
     Off,
 }
 
-/// A change of one switch.
+/// A change to the pause rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SwitchChange {
-    /// Which switch.
+    /// Whether the change concerns queues or jobs.
     pub switch: Switch,
-    /// On or off.
+    /// Whether to pause or resume.
     pub turn: Turn,
-    /// The pattern or job.
+    /// The queue pattern or job name.
     pub what: String,
 }
 
-/// What a change did.
+/// The outcome of a change to the pause rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Switched {
-    /// It changed something.
+    /// The rules were changed.
     Changed,
-    /// It had been so already.
+    /// The rules were already in the requested state.
     Unchanged,
-    /// [`MOST_PATTERNS`] are set already.
+    /// The maximum number of rules is already set.
     TooMany,
 }
 
 impl SwitchChange {
-    /// Applies it.
+    /// Applies the change to the pause rules.
     pub fn apply(&self, switches: &mut Switches) -> Switched {
         let list = match self.switch {
             Switch::PausedQueues => &mut switches.paused_queues,
@@ -80,7 +81,7 @@ impl SwitchChange {
         if list.len() == before { Switched::Unchanged } else { Switched::Changed }
     }
 
-    /// Patterns that still hold some of the queues that were to be let go.
+    /// After a resume, the patterns that still pause some of the queues that were to be resumed.
     #[must_use]
     pub fn still_held_by(&self, switches: &Switches) -> Vec<String> {
         let list = match (self.turn, self.switch) {
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn letting_go_takes_what_is_covered_and_names_what_reaches_beyond() {
+    fn resuming_removes_covered_patterns_and_reports_overlapping_ones() {
         use Switched::{Changed, Unchanged};
         for (held, resumed, left, switched, still) in [
             (&["a.com/x"][..], "a.com/x", &[][..], Changed, &[][..]),
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn holding_twice_changes_nothing() {
+    fn pausing_twice_changes_nothing() {
         let mut switches = Switches::default();
         let on = change(Turn::On, "a.com/x");
         assert_eq!(on.apply(&mut switches), Switched::Changed);
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_goes_by_its_name_alone() {
+    fn a_job_is_matched_by_its_exact_name() {
         let mut switches = Switches::default();
         let job = |turn, what: &str| SwitchChange {
             switch: Switch::PausedJobs,

@@ -1,5 +1,5 @@
-//! Patterns that operators write, and the switches that hold such patterns. `*` stands for any run
-//! of characters, case does not matter. Pure.
+//! Wildcard patterns for queue names, as written by operators, and the matching of pause rules. `*`
+//! matches any sequence of characters, and case is ignored.
 
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
 pub use convoy_proto::wildcard::matches;
@@ -13,19 +13,21 @@ pub struct QueuePattern {
     vmta: String,
 }
 
-/// The text cannot name a queue.
+/// The text is not a valid queue pattern.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is no queue pattern: write DOMAIN, DOMAIN/VMTA or */VMTA")]
 pub struct InvalidPattern(pub String);
 
-/// No mail domain and no name of a virtual MTA is longer than this, in bytes.
+/// The maximum length of a pattern in bytes. No mail domain or virtual MTA name is longer.
 const LONGEST: usize = 512;
 
 impl QueuePattern {
-    /// Reads a pattern. Without a virtual MTA, `{default}` is meant.
+    /// Parses a pattern. The virtual MTA defaults to `{default}`.
     ///
     /// # Errors
-    /// An empty part, a blank or control character, or an absurd length.
+    ///
+    /// Fails if a part is empty, or the text contains whitespace or a control character or is too
+    /// long.
     pub fn parse(text: &str) -> Result<Self, InvalidPattern> {
         let (domain, vmta) = text.split_once('/').unwrap_or((text, DEFAULT_VMTA));
         let strange = |c: char| c.is_whitespace() || c.is_control();
@@ -37,31 +39,32 @@ impl QueuePattern {
         Ok(Self { domain: domain.to_ascii_lowercase(), vmta: vmta.to_ascii_lowercase() })
     }
 
-    /// Every queue.
+    /// The pattern that matches every queue.
     #[must_use]
     pub fn all() -> Self {
         Self { domain: "*".to_owned(), vmta: "*".to_owned() }
     }
 
-    /// Is this queue meant?
+    /// Whether the pattern matches `queue`.
     #[must_use]
     pub fn matches(&self, queue: &QueueName) -> bool {
         matches(&self.domain, &queue.domain) && matches(&self.vmta, &queue.vmta)
     }
 
-    /// Is there a `*` in it?
+    /// Whether the pattern contains a wildcard.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.domain.contains('*') || self.vmta.contains('*')
     }
 
-    /// Does this pattern mean every queue that `other` means? Exact for patterns with one `*`.
+    /// Whether this pattern matches every queue that `other` matches. Exact for patterns with one
+    /// `*`.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         matches(&self.domain, &other.domain) && matches(&self.vmta, &other.vmta)
     }
 
-    /// May there be a queue that both patterns mean?
+    /// Whether any queue name could match both patterns.
     #[must_use]
     pub fn touches(&self, other: &Self) -> bool {
         overlap(self.domain.as_bytes(), other.domain.as_bytes())
@@ -75,7 +78,8 @@ impl std::fmt::Display for QueuePattern {
     }
 }
 
-/// Is there a text that both patterns match? One row of a table per character of `a`.
+/// Whether any string matches both patterns. Uses dynamic programming, with one table row per
+/// character of `a`.
 fn overlap(a: &[u8], b: &[u8]) -> bool {
     // `row[j]`: some text matches the part of `a` seen so far and `b[..j]`.
     let mut row = vec![false; b.len() + 1];
@@ -97,7 +101,7 @@ fn overlap(a: &[u8], b: &[u8]) -> bool {
     row[b.len()]
 }
 
-/// The switches, read once for looking many queues up.
+/// The pause rules in parsed form, for checking many queues.
 #[derive(Debug)]
 pub struct Held {
     paused: Vec<QueuePattern>,
@@ -105,20 +109,20 @@ pub struct Held {
 }
 
 impl Held {
-    /// Reads the patterns. One that cannot be read holds nothing; none is ever set.
+    /// Parses the pause rules. An invalid pattern is ignored, though none is ever stored.
     #[must_use]
     pub fn new(switches: &Switches) -> Self {
         let read = |list: &[String]| list.iter().flat_map(|p| QueuePattern::parse(p)).collect();
         Self { paused: read(&switches.paused_queues), jobs: switches.paused_jobs.clone() }
     }
 
-    /// The pattern by which this queue is paused.
+    /// The pattern that pauses this queue, if any.
     #[must_use]
     pub fn paused_by(&self, queue: &QueueName) -> Option<&QueuePattern> {
         self.paused.iter().find(|p| p.matches(queue))
     }
 
-    /// Is this job paused?
+    /// Whether this job is paused.
     #[must_use]
     pub fn is_job_paused(&self, job: &str) -> bool {
         self.jobs.iter().any(|held| held == job)
@@ -146,14 +150,14 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_name_a_queue_is_refused() {
+    fn invalid_patterns_are_refused() {
         for text in ["", "/", "/a", "a/", "a b/c", "a\n/b", &"x".repeat(600)] {
             assert!(QueuePattern::parse(text).is_err(), "{text}");
         }
     }
 
     #[test]
-    fn patterns_that_share_a_queue_touch() {
+    fn patterns_that_match_a_common_queue_overlap() {
         for (a, b, expected) in [
             ("yahoo.com/*", "*/customer1", true),
             ("yahoo.com/x", "yahoo.com/x", true),
@@ -191,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn held_queues_are_found_by_pattern() {
+    fn paused_queues_are_found_by_pattern() {
         let held = Held::new(&Switches {
             paused_queues: list(&["yahoo.com/*"]),
             paused_jobs: list(&["job1"]),

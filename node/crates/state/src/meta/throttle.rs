@@ -1,8 +1,8 @@
-//! Restraints on queues: back-off mode, and source addresses that they must not use. Pure.
+//! Throttle settings of queues: back-off mode, and disabled source addresses.
 //!
-//! Somebody gives his word about a queue, or about all that a pattern means: a node because of a
-//! reply, or an operator. The last word about a queue counts. Words are in the state of the meta
-//! group, in the order of its log, so that all nodes agree about them.
+//! A setting applies to one queue or to a wildcard pattern. It is made by a node in response to an
+//! SMTP reply, or by an operator. For each queue, the latest matching setting wins. Settings are
+//! kept in the meta group's state and ordered by its log, so all nodes agree on them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,35 +13,37 @@ use convoy_base::id::QueueName;
 
 use super::queue_pattern::QueuePattern;
 
-/// Words about single queues that are kept; there is no place for more.
+/// The maximum number of settings for individual queues.
 pub const MOST_QUEUES: usize = 20_000;
-/// The same for patterns: they are looked through for each queue.
+/// The maximum number of settings for patterns. It is lower, because they are searched for every
+/// queue.
 pub const MOST_PATTERNS: usize = 1000;
-/// The word that a queue is free again is kept for so long, for who wants to know why.
+/// How long a setting that lifts a restriction is kept, so that operators can see the reason.
 const REMEMBERED: Duration = Duration::from_secs(3600);
 
-/// When a restraint ends by itself.
+/// When a restriction expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// After the time that the settings of its queue say.
+    /// After the duration configured for the queue.
     Configured,
-    /// Never.
+    /// It does not expire.
     Never,
-    /// Then.
+    /// At this time.
     At(Timestamp),
 }
 
-/// What a word is about: back-off mode, or a source address, of these queues.
+/// The target of a throttle setting: the back-off mode of some queues, or their use of one source
+/// address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subject {
-    /// The address that is not to be used; none for back-off mode.
+    /// The source address to disable; `None` for back-off mode.
     pub source: Option<IpAddr>,
     /// `domain/vmta` in lower case, with `*` for a pattern.
     pub queues: String,
 }
 
 impl Subject {
-    /// Back-off mode of one queue, or one of its source addresses.
+    /// The target for one queue: its back-off mode, or one of its source addresses.
     #[must_use]
     pub fn of(queue: &QueueName, source: Option<IpAddr>) -> Self {
         Self { source, queues: queue.to_string().to_ascii_lowercase() }
@@ -52,24 +54,24 @@ impl Subject {
     }
 }
 
-/// Somebody's word about queues.
+/// A throttle setting, which imposes or lifts a restriction on its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Word {
-    /// Do they have the restraint from now on? Else they are free of it.
+    /// True if the setting imposes the restriction, false if it lifts it.
     pub holds: bool,
-    /// Since when.
+    /// When the setting was made.
     pub since: Timestamp,
-    /// Until when, if nobody says otherwise.
+    /// When the restriction expires, unless a later setting overrides it.
     pub end: End,
-    /// Why, for people.
+    /// A human-readable reason.
     pub reason: String,
-    /// Its place in the log: what is said later has a higher one.
+    /// The setting's position in the log; later settings have higher indexes.
     pub index: u64,
 }
 
 impl Word {
-    /// When the restraint ends by itself. `configured` is the time in the settings of the queue,
-    /// none for never.
+    /// When the restriction expires. `configured` is the duration configured for the queue, or
+    /// `None` for no expiry.
     #[must_use]
     pub fn ends(&self, configured: Option<Duration>) -> Option<Timestamp> {
         match self.end {
@@ -79,23 +81,23 @@ impl Word {
         }
     }
 
-    /// Is there a restraint at this time?
+    /// Whether the restriction is in force at `now`.
     #[must_use]
     pub fn holds_at(&self, now: Timestamp, configured: Option<Duration>) -> bool {
         self.holds && self.ends(configured).is_none_or(|end| now < end)
     }
 }
 
-/// Why a word was not taken.
+/// Why a throttle setting was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unsaid {
-    /// Somebody else was first.
+    /// A concurrent change to the same queue was applied first.
     Late,
-    /// There is no place for more, or nothing is named by it.
+    /// The limit on the number of settings is reached, or the pattern is invalid.
     NoPlace,
 }
 
-/// All words that count.
+/// All current throttle settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restraints {
     queues: BTreeMap<Subject, Word>,
@@ -103,7 +105,8 @@ pub struct Restraints {
 }
 
 impl Restraints {
-    /// The last word about back-off mode of a queue, or about one of its source addresses.
+    /// The latest setting that matches a queue, for its back-off mode or for one of its source
+    /// addresses.
     #[must_use]
     pub fn last_word(&self, queue: &QueueName, source: Option<IpAddr>) -> Option<&Word> {
         if self.queues.is_empty() && self.patterns.is_empty() {
@@ -114,33 +117,33 @@ impl Restraints {
         own.into_iter().chain(of_patterns.map(|(_, word)| word)).max_by_key(|word| word.index)
     }
 
-    /// Is there a word about a source address?
+    /// Whether any setting concerns a source address.
     #[must_use]
     pub fn names_sources(&self) -> bool {
-        // Subjects without an address come first.
+        // Targets without an address sort first, so only the last keys need checking.
         let last = [self.queues.keys().next_back(), self.patterns.keys().next_back()];
         last.into_iter().flatten().any(|subject| subject.source.is_some())
     }
 
-    /// Words about patterns.
+    /// The pattern settings for this source address, or for back-off mode if it is `None`.
     fn about(&self, source: Option<IpAddr>) -> impl Iterator<Item = &(QueuePattern, Word)> {
         let from = Subject { source, queues: String::new() };
         let same = move |(subject, _): &(&Subject, _)| subject.source == source;
         self.patterns.range(from..).take_while(same).map(|(_, word)| word)
     }
 
-    /// All words, those about single queues first.
+    /// All settings, starting with those for individual queues.
     pub fn all(&self) -> impl Iterator<Item = (&Subject, &Word)> {
         self.queues.iter().chain(self.patterns.iter().map(|(subject, (_, word))| (subject, word)))
     }
 
-    /// The same word about the same.
+    /// The setting for exactly this target, without pattern matching.
     #[must_use]
     pub fn get(&self, subject: &Subject) -> Option<&Word> {
         self.queues.get(subject).or_else(|| self.patterns.get(subject).map(|(_, word)| word))
     }
 
-    /// As it was read from a row.
+    /// Inserts a setting without checking limits or conflicts, as when it is loaded from a row.
     pub(crate) fn insert(&mut self, subject: Subject, word: Word) {
         match QueuePattern::parse(&subject.queues) {
             Ok(pattern) if subject.is_open() => {
@@ -151,12 +154,13 @@ impl Restraints {
         }
     }
 
-    /// Takes a word, whose index is higher than that of any other. With `instead_of` it counts only
-    /// if the last one about its queue has this index (0: if there is none). Gives what it takes the
-    /// place of.
+    /// Applies a setting, whose index must be higher than all others. If `instead_of` is given, it
+    /// applies only if the queue's latest setting has that index (0 if there is none). Returns the
+    /// targets whose settings were removed.
     ///
     /// # Errors
-    /// When it is not taken; nothing has changed then.
+    ///
+    /// Fails if the setting is rejected, in which case nothing has changed.
     pub fn say(
         &mut self,
         subject: Subject,
@@ -167,7 +171,7 @@ impl Restraints {
         let Ok(name) = subject.queues.parse::<QueueName>();
         if let Some(expected) = instead_of {
             let last = self.last_word(&name, subject.source);
-            // The answer to the first try was lost.
+            // An identical setting is a retry after a lost reply.
             let said = |last: &&Word| Word { index: word.index, ..(*last).clone() } == word;
             if last.filter(said).is_some() {
                 return Ok(Vec::new());
@@ -193,7 +197,7 @@ impl Restraints {
         Ok(gone)
     }
 
-    /// Drops all that a later word about `pattern` says anew.
+    /// Removes the settings that a new setting for `pattern` overrides completely.
     fn forget(&mut self, subject: &Subject, pattern: &QueuePattern) -> Vec<Subject> {
         if !subject.is_open() {
             return Vec::new();
@@ -205,7 +209,8 @@ impl Restraints {
         self.drop_where(|other, _| covered(other))
     }
 
-    /// Drops words that say nothing new any more: queues that are free, and would be without them.
+    /// Removes old settings that lift a restriction and are not needed as an exception to a
+    /// pattern.
     fn forget_old(&mut self, now: Timestamp) -> Vec<Subject> {
         let held: Vec<(Option<IpAddr>, QueuePattern)> = self
             .patterns

@@ -1,7 +1,8 @@
-//! What the entries of a partition change.
+//! The replicated state machine of a queue partition.
 //!
-//! Pure: an entry and the rows before it give the rows after it, on every replica the same. Rows
-//! that contradict each other are an error that stops the node; they are never mended silently.
+//! It is deterministic and does no I/O of its own: the same entry applied to the same rows gives
+//! the same result on every replica. Inconsistent rows are an error that stops the node; they are
+//! never repaired silently.
 
 mod duplicates;
 mod operate;

@@ -1,9 +1,9 @@
-//! Adds up the rows of a partition and compares them with its counters. Pure: it reads a view, page
-//! by page, and says what does not add up.
+//! Consistency audit of a partition: counts its rows and compares the totals with the replicated
+//! counters. It only reads a view, page by page, and reports the discrepancies.
 //!
-//! What must hold: accepted = delivered + bounced + deleted + queued; a recipient waits in its queue
-//! exactly when it is open and not held; every open message has its body and its open recipients;
-//! accounting rows made = acknowledged + waiting.
+//! The invariants are: accepted = delivered + bounced + deleted + queued; a recipient is in the due
+//! index exactly when it is open and not held; every open message has its body and its open
+//! recipients; accounting rows created = acknowledged + waiting.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -18,23 +18,23 @@ use crate::codec;
 use crate::machine::{BodyPart, MachineError, Row, Table, View};
 use crate::model::{Due, OutboxPosition};
 
-/// Rows read at a time.
+/// The maximum number of rows read per page.
 const PAGE: usize = 512;
-/// Their bytes.
+/// The size limit of one page, in bytes.
 const PAGE_BYTES: usize = 4 << 20;
-/// Findings that are listed; the others are counted.
+/// The maximum number of findings that are listed; further ones are only counted.
 const FINDINGS: usize = 200;
 
 type Result<T> = std::result::Result<T, Stop>;
 
-/// Why an audit has no result.
+/// Why an audit ended without a result.
 #[derive(Debug, thiserror::Error)]
 pub enum Stop {
     /// A row cannot be read.
     #[error(transparent)]
     Machine(#[from] MachineError),
-    /// Time is up, or nobody waits any more.
-    #[error("the state could not be read to its end in the time allowed")]
+    /// The audit timed out, or the caller stopped waiting.
+    #[error("the audit timed out before the whole state was read")]
     Expired,
 }
 
@@ -44,7 +44,7 @@ impl From<codec::Unreadable> for Stop {
     }
 }
 
-/// Numbers of a partition: as they were counted, or as they were found.
+/// The totals of a partition, taken either from its counters or from its rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AuditFigures {
     /// Recipients accepted.
@@ -59,61 +59,61 @@ pub struct AuditFigures {
     pub queued_recipients: u64,
     /// Open messages.
     pub queued_messages: u64,
-    /// Open recipients that an operator holds.
+    /// Open recipients that an operator has put on hold.
     pub held: u64,
-    /// Recipients that wait in queues.
+    /// Recipients in the due index, that is, waiting for a delivery attempt.
     pub due: u64,
     /// Recipients whose last attempt has no known result.
     pub unknown: u64,
     /// Recipients that have ever had an attempt with an unknown result; counted from format 2 on.
     pub possible_duplicates: u64,
-    /// Accounting rows made.
+    /// Accounting rows created.
     pub rows_made: u64,
-    /// Accounting rows that the accounting group has and the partition dropped.
+    /// Accounting rows that the accounting group has stored and the partition has deleted.
     pub rows_acknowledged: u64,
     /// Accounting rows in the outbox.
     pub rows_waiting: u64,
-    /// Parts of bodies that were read.
+    /// Body parts that were read.
     pub bodies: u64,
 }
 
-/// What an audit of one replica of a partition found.
+/// The result of auditing one replica of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Audited {
     /// The partition.
     pub group: GroupId,
-    /// The state was applied up to here.
+    /// The index of the last log entry applied to the audited state.
     pub applied: u64,
-    /// By the replicated counters.
+    /// The totals according to the replicated counters.
     pub counted: AuditFigures,
-    /// By the rows.
+    /// The totals obtained by counting rows.
     pub found: AuditFigures,
-    /// What does not add up.
+    /// Descriptions of the inconsistencies found.
     pub findings: Vec<String>,
-    /// Findings beyond those listed.
+    /// The number of further findings that are not listed.
     pub more_findings: u64,
-    /// Of all rows, so that replicas can be compared.
+    /// A checksum of all rows, for comparing replicas.
     pub checksum: [u8; 32],
-    /// Rows of accounting are acknowledged up to here.
+    /// The outbox position up to which accounting rows are acknowledged.
     pub acknowledged: OutboxPosition,
 }
 
-/// How the bytes of a part are found: their number, or none.
+/// A function that returns the size of a body part in bytes, or `None` if the part is missing.
 pub(crate) type BodySize<'a> =
     &'a dyn Fn(BodyPart) -> std::result::Result<Option<u64>, MachineError>;
 
-/// What an audit reads.
+/// The input of an audit.
 pub struct Source<'a> {
     pub group: GroupId,
     pub applied: u64,
     pub view: &'a dyn View,
-    /// Absent when bodies are not to be read.
+    /// Looks up body sizes; `None` if bodies are not to be checked.
     pub body: Option<BodySize<'a>>,
-    /// Is it time to stop?
+    /// Returns true when the audit must be aborted.
     pub expired: &'a dyn Fn() -> bool,
 }
 
-/// Reads the whole state.
+/// Audits the whole state of a partition.
 pub fn audit(source: &Source<'_>) -> Result<Audited> {
     let mut work = Work { source, found: AuditFigures::default(), findings: vec![], more: 0 };
     let mut digest = Sha256::new();
@@ -171,7 +171,7 @@ fn acknowledged(view: &dyn View) -> Result<OutboxPosition> {
     Ok(key.and_then(|key| keys::read_outbox(&key)).unwrap_or_default())
 }
 
-/// A sum over keys that does not depend on their order.
+/// An order-independent hash of a set of keys.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Sum {
     count: u64,
@@ -210,7 +210,7 @@ impl Work<'_> {
         digest: &mut Sha256,
         mut visit: impl FnMut(&mut Self, &Row) -> Result<()>,
     ) -> Result<()> {
-        // No key is so long.
+        // `end` sorts after every key, because no key is this long.
         let (mut from, end) = (Vec::new(), [u8::MAX; 1024]);
         loop {
             if (self.source.expired)() {
@@ -252,7 +252,8 @@ impl Work<'_> {
         };
         if open == 0 || open != count || open > of {
             self.finding(format!(
-                "message {at} has {open} open recipients, counts {count}, and came with {of}"
+                "message {at} has {open} open recipients, but its counter says {count} and its \
+                 envelope has {of}"
             ));
         }
         let Some(size_of) = self.source.body else { return Ok(()) };
@@ -261,7 +262,7 @@ impl Work<'_> {
             match size_of(BodyPart { index: body.index, part: number })? {
                 Some(size) if size == body.size_bytes => self.found.bodies += 1,
                 Some(size) => self.finding(format!(
-                    "a part of the body of {at} has {size} bytes and not {}",
+                    "a part of the body of {at} has {size} bytes instead of {}",
                     body.size_bytes
                 )),
                 None => self.finding(format!(
@@ -273,7 +274,7 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// Counts open recipients; gives the keys that must be in the queues.
+    /// Counts the open recipients and returns a digest of the keys that the due index must contain.
     fn recipients(&mut self, digest: &mut Sha256) -> Result<Sum> {
         let mut expected = Sum::default();
         let (mut seen, mut exists) = (None, false);
@@ -301,7 +302,7 @@ impl Work<'_> {
 
     fn key_of_recipient(&self, row: &Row) -> Result<(Locator, u16)> {
         let key = keys::read_recipient(self.source.group, &row.key);
-        key.ok_or_else(|| Stop::Machine(MachineError::Inconsistent("key of a recipient".into())))
+        key.ok_or_else(|| Stop::Machine(MachineError::Inconsistent("malformed recipient key".into())))
     }
 
     fn due(&mut self, expected: Sum, digest: &mut Sha256) -> Result<()> {
@@ -314,23 +315,24 @@ impl Work<'_> {
         if waiting == expected { Ok(()) } else { self.name_wrong_dues() }
     }
 
-    /// The sums differ: looks at each recipient and at each place in a queue.
+    /// Called when the digests differ: checks each recipient and each due index entry to report the
+    /// exact mismatches.
     fn name_wrong_dues(&mut self) -> Result<()> {
-        // These rows are in the checksum already.
+        // These rows are already included in the checksum.
         let mut ignored = Sha256::new();
         self.each(Table::Recipient, &mut ignored, |work, row| {
             let (at, number) = work.key_of_recipient(row)?;
             let read: proto::RecipientRow = decode(&row.value)?;
             let waits = work.source.view.get(Table::Due, &due_key(at, number, &read)?)?.is_some();
             if waits == read.held {
-                let how = if waits { "is held and waits" } else { "does not wait" };
+                let how = if waits { "is held but scheduled" } else { "is not scheduled" };
                 work.finding(format!("recipient {number} of {at} {how} in its queue"));
             }
             Ok(())
         })?;
         self.each(Table::Due, &mut ignored, |work, row| {
             let Some(due) = keys::read_due(work.source.group, &row.key) else {
-                work.finding("a place in a queue cannot be read".to_owned());
+                work.finding("a key of the due index cannot be read".to_owned());
                 return Ok(());
             };
             let key = keys::recipient(due.locator, due.recipient);
@@ -340,7 +342,7 @@ impl Work<'_> {
             };
             if of.as_ref() != Some(&row.key) {
                 let Due { locator, recipient, .. } = due;
-                work.finding(format!("a queue has recipient {recipient} of {locator} wrongly"));
+                work.finding(format!("the due index has a stray entry for recipient {recipient} of {locator}"));
             }
             Ok(())
         })
@@ -350,7 +352,7 @@ impl Work<'_> {
         self.each(Table::Outbox, digest, |work, row| {
             work.found.rows_waiting += 1;
             if keys::read_outbox(&row.key).is_none_or(|at| at <= acknowledged) {
-                work.finding("an accounting row is acknowledged and still there".to_owned());
+                work.finding("an acknowledged accounting row is still in the outbox".to_owned());
             }
             Ok(())
         })
@@ -368,14 +370,14 @@ impl Work<'_> {
         let found = self.found;
         let mut pair = |what: &str, counted: u64, found: u64| {
             if counted != found {
-                self.finding(format!("{counted} {what} are counted and {found} are there"));
+                self.finding(format!("the counters show {counted} {what}, but {found} were found"));
             }
         };
         pair("open recipients", c.queued_recipients, found.queued_recipients);
         pair("open messages", c.queued_messages, found.queued_messages);
-        // A state without entries of this version has not counted rows yet.
+        // The row counters are valid only once this version has applied an entry to the state.
         if counters.since != 0 {
-            pair("accounting rows that wait", c.rows_waiting, found.rows_waiting);
+            pair("waiting accounting rows", c.rows_waiting, found.rows_waiting);
         }
     }
 }

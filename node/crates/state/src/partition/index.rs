@@ -1,8 +1,9 @@
-//! Figures of queues and jobs, and who waits for news of them.
+//! An in-memory index of per-queue and per-job statistics, which also wakes delivery when there is
+//! new work.
 //!
-//! Everything here can be rebuilt from the rows: at start and after a snapshot by reading all
-//! open recipients once, afterwards by what entries changed. Memory grows with the number of
-//! queues and jobs, not with the number of messages.
+//! Everything here is derived from the rows. It is rebuilt at startup and after a snapshot by
+//! reading all open recipients once, and then updated from the effects of each entry. Memory grows
+//! with the number of queues and jobs, not with the number of messages.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::AtomicU64;
@@ -20,32 +21,33 @@ use crate::command::ENTRY_COMMANDS;
 use crate::machine::{MachineError, Table, View};
 use crate::model::{Arrivals, Due, QueueFigures, Wake};
 
-/// Recipients read at a time when the figures are rebuilt.
+/// The number of recipient rows read per page when the index is rebuilt.
 const PAGE: usize = 4096;
-/// New recipients of a queue that are told one by one. More than those of a full entry are read.
+/// The maximum number of new recipients listed in one wake-up, equal to a full entry. With more,
+/// delivery reads them from the store.
 const ARRIVALS_MAX: usize = ENTRY_COMMANDS;
 
-/// What an entry changed.
+/// An effect of an applied entry on the index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// A recipient came in; `due` unless it is held.
+    /// A recipient was added to a queue; `due` is `None` if it is held.
     Opened { queue: QueueName, job: String, bytes: u64, due: Option<Due> },
     /// A recipient was finished.
     Closed { queue: QueueName, job: String, bytes: u64 },
-    /// A recipient waits for another time.
+    /// A recipient was rescheduled.
     Due { queue: QueueName, due: Timestamp },
     /// The outbox has a new row.
     Outbox,
 }
 
-/// Figures of one group.
+/// The statistics of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Figures {
     pub queues: HashMap<QueueName, QueueFigures>,
     pub jobs: HashMap<String, QueueFigures>,
 }
 
-/// Why somebody looks at a queue.
+/// A pending wake-up for a queue.
 struct Reason {
     due: Timestamp,
     is_new: bool,
@@ -53,13 +55,13 @@ struct Reason {
 }
 
 impl Reason {
-    /// Nothing yet, in this term.
+    /// Creates an empty wake-up for this term.
     const fn new(term: u64) -> Self {
         let arrivals = Some(Arrivals { term, rows: Vec::new() });
         Self { due: Timestamp(u64::MAX), is_new: false, arrivals }
     }
 
-    /// There is something at `due`: this recipient, if it is new.
+    /// Adds work that is due at `due`; `arrival` is the recipient if it is new.
     fn add(&mut self, due: Timestamp, arrival: Option<Due>) {
         self.due = due.min(self.due);
         self.is_new |= arrival.is_some();
@@ -75,27 +77,27 @@ impl Reason {
 struct Inner {
     groups: BTreeMap<GroupId, Figures>,
     led: BTreeMap<GroupId, u64>,
-    /// Led, but about to be handed over: no new work is taken from them.
+    /// Groups that this node leads but is about to transfer. No new work is taken from them.
     retired: BTreeMap<GroupId, u64>,
     wakes: HashMap<(GroupId, QueueName), Reason>,
 }
 
-/// Figures of all groups of this node.
+/// The statistics and leadership state of all groups on this node.
 #[derive(Default)]
 pub struct Index {
     inner: Mutex<Inner>,
     woken: Notify,
     outbox: Notify,
-    /// Recipients marked since the start, since nobody knows what came of their last attempt.
+    /// The number of recipients marked since startup as having an attempt with an unknown result.
     pub unknown: AtomicU64,
 }
 
 impl Index {
-    /// Reads a group's figures anew.
+    /// Rebuilds a group's statistics from its rows.
     pub(crate) fn rebuild(&self, group: GroupId, view: &dyn View) -> Result<(), MachineError> {
         let mut count = Count::default();
         let mut from = Vec::new();
-        // Keys have twelve bytes.
+        // Recipient keys are twelve bytes long, so this sorts after all of them.
         let end = [u8::MAX; 13];
         loop {
             let rows = view.scan(Table::Recipient, &from, &end, PAGE)?;
@@ -116,7 +118,7 @@ impl Index {
         Ok(())
     }
 
-    /// Counts what entries changed.
+    /// Applies the effects of entries to the statistics and wakes the waiting tasks.
     pub(crate) fn record(
         &self,
         group: GroupId,
@@ -163,17 +165,18 @@ impl Index {
         inner.led.get(&group).or_else(|| inner.retired.get(&group)).copied()
     }
 
-    /// Is it being handed over?
+    /// Whether leadership of the group is being transferred.
     pub fn is_retired(&self, group: GroupId) -> bool {
         self.inner.lock().retired.contains_key(&group)
     }
 
-    /// This node leads in `term`, and all that was committed before is applied.
+    /// Records that this node leads `group` in `term` and has applied all earlier committed
+    /// entries.
     pub fn gained(&self, group: GroupId, term: u64) {
         self.lead(&mut self.inner.lock(), group, term);
     }
 
-    /// This node does not lead any more.
+    /// Records that this node no longer leads `group`.
     pub fn lost(&self, group: GroupId) {
         let mut inner = self.inner.lock();
         inner.led.remove(&group);
@@ -181,7 +184,8 @@ impl Index {
         inner.wakes.retain(|(of, _), _| *of != group);
     }
 
-    /// Takes no new work from a group. False when it is not led here, or has not begun to be.
+    /// Stops taking new work from a group. Returns false if this node does not lead it, or has not
+    /// started serving it yet.
     pub fn retire(&self, group: GroupId) -> bool {
         let mut inner = self.inner.lock();
         if let Some(term) = inner.led.remove(&group) {
@@ -191,9 +195,9 @@ impl Index {
         inner.retired.contains_key(&group)
     }
 
-    /// Takes work from a group again that was not handed over after all.
+    /// Resumes taking work from a group whose leadership transfer did not happen.
     pub fn resume(&self, group: GroupId) {
-        // Under one lock: a group that is lost at this moment must not come back.
+        // Check and update under one lock, so that a group lost at this moment is not restored.
         let mut inner = self.inner.lock();
         if let Some(term) = inner.retired.get(&group).copied() {
             self.lead(&mut inner, group, term);
@@ -208,7 +212,7 @@ impl Index {
         self.outbox.notify_one();
     }
 
-    /// Waits for queues with new work and takes them.
+    /// Waits until some queues have new work, then removes and returns their wake-ups.
     pub async fn wakes(&self) -> Vec<Wake> {
         loop {
             let wakes = std::mem::take(&mut self.inner.lock().wakes);
@@ -235,12 +239,12 @@ impl Index {
         queues.map(|figures| figures.recipients).sum()
     }
 
-    /// Figures per queue over the groups that this node leads, in order of the names.
+    /// Statistics per queue, summed over the groups that this node leads and sorted by name.
     pub fn queues(&self) -> Vec<(QueueName, QueueFigures)> {
         self.sum(|figures| &figures.queues)
     }
 
-    /// Figures per job, likewise.
+    /// Statistics per job, summed over the groups that this node leads and sorted by name.
     pub fn jobs(&self) -> Vec<(String, QueueFigures)> {
         self.sum(|figures| &figures.jobs)
     }
@@ -255,7 +259,7 @@ impl Index {
         };
         let mut sums: BTreeMap<K, QueueFigures> = BTreeMap::new();
         for (group, _) in self.led() {
-            // Entries cannot be counted meanwhile, so the lock is held for one group at a time.
+            // The lock blocks the recording of applied entries, so hold it for one group at a time.
             let parts = self.inner.lock().groups.get(&group).map(copy).unwrap_or_default();
             for (key, part) in parts {
                 let sum = sums.entry(key).or_default();
@@ -267,8 +271,8 @@ impl Index {
         sums.into_iter().collect()
     }
 
-    /// Corrects a queue's next due time after a look at the rows: entries only ever make it
-    /// earlier.
+    /// Corrects a queue's next due time after its rows were read. Applied entries only ever move
+    /// that time earlier.
     pub fn saw_due(&self, group: GroupId, queue: &QueueName, due: Timestamp) {
         let mut inner = self.inner.lock();
         if let Some(figures) = inner.groups.get_mut(&group).and_then(|g| g.queues.get_mut(queue)) {
@@ -283,13 +287,13 @@ impl Index {
 }
 
 impl Inner {
-    /// Wakes every queue of a group that has something.
+    /// Wakes every non-empty queue of a group.
     fn wake_all(&mut self, group: GroupId) {
         let Some(figures) = self.groups.get(&group) else { return };
         for (queue, figures) in &figures.queues {
             let due = figures.next_due.unwrap_or_default();
             let reason = self.wakes.entry((group, queue.clone()));
-            // Nothing is told one by one, so that the term does not matter.
+            // No individual recipients are listed, so the term does not matter.
             reason.or_insert_with(|| Reason::new(0)).add(due, None);
         }
     }
@@ -303,7 +307,7 @@ fn earlier(a: Option<Timestamp>, b: Option<Timestamp>) -> Option<Timestamp> {
     }
 }
 
-/// Figures while rows are counted: names stay as they are in the rows, and are read once.
+/// Accumulates statistics during a rebuild. Names stay encoded, so that each is decoded only once.
 #[derive(Default)]
 struct Count {
     queues: HashMap<Bytes, QueueFigures>,
@@ -338,11 +342,11 @@ impl Count {
 }
 
 fn unreadable(error: impl std::fmt::Display) -> MachineError {
-    MachineError::Inconsistent(format!("row of a recipient: {error}"))
+    MachineError::Inconsistent(format!("malformed recipient row: {error}"))
 }
 
 impl Figures {
-    /// Counts one effect; gives the queue that has new work.
+    /// Applies one effect; returns the queue and due time if it creates new work.
     fn add(&mut self, effect: Effect) -> Result<Option<(QueueName, Timestamp)>, MachineError> {
         match effect {
             Effect::Opened { queue, job, bytes, due } => {
@@ -390,7 +394,7 @@ fn close<K: std::hash::Hash + Eq + std::fmt::Debug>(
 ) -> Result<(), MachineError> {
     let counted = |figures: &QueueFigures| figures.recipients > 0 && figures.bytes >= bytes;
     let Some(figures) = all.get_mut(&key).filter(|figures| counted(figures)) else {
-        return Err(MachineError::Inconsistent(format!("{key:?} ends more than it has")));
+        return Err(MachineError::Inconsistent(format!("the statistics of {key:?} would become negative")));
     };
     figures.recipients -= 1;
     figures.bytes -= bytes;
@@ -405,7 +409,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_group_that_has_begun_to_be_led_is_retired() {
+    fn a_group_can_be_retired_only_while_it_is_led() {
         let (index, group) = (Index::default(), GroupId::partition(0));
         assert!(!index.retire(group));
         index.gained(group, 3);

@@ -1,21 +1,21 @@
-//! Keys of a partition's rows. Integers are big-endian, so that keys sort like their numbers.
+//! The key layout of a partition's rows. Integers are big-endian, so that keys sort numerically.
 //!
 //! | table | key | value |
 //! |---|---|---|
 //! | Message | index, slot, 0 | `MessageRow` |
-//! | Message | index, slot, 1 | number of open recipients; absent when the message had one |
+//! | Message | index, slot, 1 | number of open recipients; absent for a single-recipient message |
 //! | Recipient | index, slot, recipient | `RecipientRow` |
-//! | Due | queue, time, index, slot, recipient | nothing; absent while the recipient is held |
+//! | Due | queue, time, index, slot, recipient | empty; absent while the recipient is held |
 //! | Outbox | index, n | `Record` |
-//! | Token | `i`, message id | `TokenRow` |
-//! | Token | `t`, time, message id | nothing: tokens by age |
-//! | Token | `m`, message id | `TokenRow` of an open message whose token has expired |
+//! | Token | `i`, message id | `TokenRow`: a deduplication key |
+//! | Token | `t`, time, message id | empty: deduplication keys by age |
+//! | Token | `m`, message id | `TokenRow` of an open message whose deduplication key has expired |
 //! | State | `c` | `Counters` |
 //! | State | `a` | position of the outbox's last acknowledgement |
-//! | State | `u`, index, part | `ChunkRow`: a piece of a body that no message has claimed |
-//! | State | `h`, index, part | nothing: a piece that a live message of a later entry needs |
+//! | State | `u`, index, part | `ChunkRow`: a body chunk that no message has claimed |
+//! | State | `h`, index, part | empty: a chunk that an open message of a later entry needs |
 //! | State | `f`, index, slot, recipient | `Tombstone` of a finished recipient (format 2) |
-//! | State | `g`, number | the key of the tombstone at this place of their ring (format 2) |
+//! | State | `g`, number | the key of the tombstone in this slot of the ring buffer (format 2) |
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
@@ -33,7 +33,7 @@ const TOKEN_BY_ID: u8 = b'i';
 const TOKEN_BY_TIME: u8 = b't';
 const OPEN_BY_ID: u8 = b'm';
 
-/// Bytes of a message's position in a key.
+/// The size of a message's position (log index and slot) in a key.
 const PLACE: usize = 10;
 
 fn place(index: u64, slot: u16) -> [u8; PLACE] {
@@ -49,55 +49,55 @@ fn read_place(key: &[u8]) -> Option<(u64, u16)> {
     Some((u64::from_be_bytes(index), u16::from_be_bytes(slot)))
 }
 
-/// A message.
+/// The key of a message.
 pub fn message(at: Locator) -> Vec<u8> {
     [place(at.index, at.slot).as_slice(), &[0]].concat()
 }
 
-/// The number of open recipients of a message that had several.
+/// The key of the count of open recipients, for a message with several recipients.
 pub fn open_count(at: Locator) -> Vec<u8> {
     [place(at.index, at.slot).as_slice(), &[1]].concat()
 }
 
-/// The first key of messages that entry `index` or a later one brought.
+/// The first key of the messages stored by entry `index` or later.
 pub fn messages_from(index: u64) -> Vec<u8> {
     index.to_be_bytes().to_vec()
 }
 
-/// The first key after a message's.
+/// The first key after all rows of a message.
 pub fn message_after(at: Locator) -> Vec<u8> {
     [place(at.index, at.slot).as_slice(), &[2]].concat()
 }
 
-/// The message of a key of the Message table; `None` for a count.
+/// Decodes a key of the Message table; `None` if it is the key of a count.
 pub fn read_message(group: GroupId, key: &[u8]) -> Option<Locator> {
     let (index, slot) = read_place(key)?;
     (key.get(PLACE) == Some(&0)).then_some(Locator { group, index, slot })
 }
 
-/// An open recipient.
+/// The key of an open recipient.
 pub fn recipient(at: Locator, number: u16) -> Vec<u8> {
     [place(at.index, at.slot).as_slice(), &number.to_be_bytes()].concat()
 }
 
-/// The tombstone of a finished recipient.
+/// The key of a finished recipient's tombstone.
 pub(crate) fn tombstone(at: Locator, number: u16) -> Vec<u8> {
     [&[TOMBSTONE], recipient(at, number).as_slice()].concat()
 }
 
-/// A place in the ring of tombstones.
+/// The key of a slot in the ring buffer of tombstones.
 pub(crate) fn tombstone_place(number: u64) -> Vec<u8> {
     [[TOMBSTONE_PLACE].as_slice(), &number.to_be_bytes()].concat()
 }
 
-/// All open recipients of a message: first key and first key after them.
+/// The half-open key range of a message's open recipients.
 pub fn recipients(at: Locator) -> (Vec<u8>, Vec<u8>) {
     let mut end = recipient(at, u16::MAX);
     end.push(0);
     (recipient(at, 0), end)
 }
 
-/// Message and number of a recipient's key.
+/// Decodes a recipient key into the message and the recipient number.
 pub fn read_recipient(group: GroupId, key: &[u8]) -> Option<(Locator, u16)> {
     let (index, slot) = read_place(key)?;
     let number = u16::from_be_bytes(key.get(PLACE..PLACE + 2)?.try_into().ok()?);
@@ -105,7 +105,8 @@ pub fn read_recipient(group: GroupId, key: &[u8]) -> Option<(Locator, u16)> {
 }
 
 fn queue_prefix(queue: &QueueName) -> Vec<u8> {
-    // Lengths and not separators: no name can then reach into another queue.
+    // Use length prefixes instead of separators, so that one queue's prefix can never be a prefix
+    // of another's.
     let mut key = Vec::with_capacity(queue.domain.len() + queue.vmta.len() + 32);
     for part in [&queue.domain, &queue.vmta] {
         let length = u32::try_from(part.len()).unwrap_or(u32::MAX);
@@ -115,7 +116,7 @@ fn queue_prefix(queue: &QueueName) -> Vec<u8> {
     key
 }
 
-/// A recipient that waits in a queue.
+/// The key of a recipient in the due index.
 pub fn due(queue: &QueueName, due: &Due) -> Vec<u8> {
     let mut key = due_from(queue, due.at);
     key.extend_from_slice(&place(due.locator.index, due.locator.slot));
@@ -130,7 +131,7 @@ pub fn due_from(queue: &QueueName, at: Timestamp) -> Vec<u8> {
     key
 }
 
-/// The same, from a message on.
+/// The first due index key to read for a queue, optionally starting at a given message.
 pub fn due_start(queue: &QueueName, from: Start) -> Vec<u8> {
     let mut key = due_from(queue, from.at);
     if let Some(first) = from.message {
@@ -147,7 +148,7 @@ pub fn due_end(queue: &QueueName) -> Vec<u8> {
     key
 }
 
-/// The recipient in a key of the Due table.
+/// Decodes a key of the due index.
 pub fn read_due(group: GroupId, key: &[u8]) -> Option<Due> {
     let tail = key.len().checked_sub(8 + PLACE + 2)?;
     let at = u64::from_be_bytes(key.get(tail..tail + 8)?.try_into().ok()?);
@@ -155,7 +156,7 @@ pub fn read_due(group: GroupId, key: &[u8]) -> Option<Due> {
     Some(Due { at: Timestamp(at), locator, recipient })
 }
 
-/// A row of the outbox.
+/// The key of an outbox row.
 pub fn outbox(at: OutboxPosition) -> Vec<u8> {
     [at.index.to_be_bytes().as_slice(), &at.n.to_be_bytes()].concat()
 }
@@ -172,48 +173,48 @@ pub fn outbox_end() -> Vec<u8> {
     outbox_after(OutboxPosition { index: u64::MAX, n: u16::MAX })
 }
 
-/// The position in a key of the outbox.
+/// Decodes an outbox key.
 pub fn read_outbox(key: &[u8]) -> Option<OutboxPosition> {
     let (index, n) = read_place(key)?;
     Some(OutboxPosition { index, n })
 }
 
-/// A token by its message's id.
+/// The deduplication key for a message id.
 pub fn token(id: &[u8]) -> Vec<u8> {
     [&[TOKEN_BY_ID], id].concat()
 }
 
-/// An open message by its id, when its token has expired.
+/// The key by which an open message is found after its deduplication key has expired.
 pub fn open_id(id: &[u8]) -> Vec<u8> {
     [&[OPEN_BY_ID], id].concat()
 }
 
-/// A token by its age.
+/// The key that indexes a deduplication key by its age.
 pub(crate) fn token_at(at: u64, id: &[u8]) -> Vec<u8> {
     [[TOKEN_BY_TIME].as_slice(), &at.to_be_bytes(), id].concat()
 }
 
-/// Tokens older than `before`: first key and first key after them.
+/// The half-open range of age index keys older than `before`.
 pub fn tokens_before(before: u64) -> (Vec<u8>, Vec<u8>) {
     (token_at(0, &[]), token_at(before, &[]))
 }
 
-/// The time in the key of a token by its age.
+/// Extracts the time from an age index key.
 pub fn read_token_time(key: &[u8]) -> Option<Timestamp> {
     Some(Timestamp(u64::from_be_bytes(key.get(1..9)?.try_into().ok()?)))
 }
 
-/// The message id in the key of a token by its age.
+/// Extracts the message id from an age index key.
 pub(crate) fn read_token_at(key: &[u8]) -> Option<&[u8]> {
     key.get(9..)
 }
 
-/// A piece of a long body; `kind` is [`UNCLAIMED`] or [`HELD`].
+/// The key of a chunk of a large body; `kind` is [`UNCLAIMED`] or [`HELD`].
 pub fn chunk(kind: u8, part: BodyPart) -> Vec<u8> {
     [[kind].as_slice(), &part.index.to_be_bytes(), &part.part.to_be_bytes()].concat()
 }
 
-/// The piece in such a key.
+/// Decodes a chunk key.
 pub(crate) fn read_chunk(key: &[u8]) -> Option<BodyPart> {
     let (index, part) = read_place(key.get(1..)?)?;
     Some(BodyPart { index, part })
@@ -226,7 +227,7 @@ mod tests {
     const GROUP: GroupId = GroupId(2);
 
     #[test]
-    fn keys_read_back() {
+    fn keys_round_trip() {
         let at = Locator { group: GROUP, index: 0x0102_0304_0506_0708, slot: 0xfffe };
         assert_eq!(read_message(GROUP, &message(at)), Some(at));
         assert_eq!(read_message(GROUP, &open_count(at)), None);
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn no_queue_reaches_into_another() {
+    fn no_queue_prefix_is_a_prefix_of_another() {
         let queue = |domain: &str, vmta: &str| QueueName {
             domain: domain.to_owned(),
             vmta: vmta.to_owned(),
@@ -257,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_hold_their_rows() {
+    fn key_ranges_contain_their_rows() {
         let at = |index, slot| Locator { group: GROUP, index, slot };
         let (from, to) = recipients(at(1, 2));
         assert!(from <= recipient(at(1, 2), 0) && recipient(at(1, 2), u16::MAX) < to);

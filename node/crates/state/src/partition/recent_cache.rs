@@ -1,8 +1,9 @@
-//! Messages that were stored a moment ago, kept in memory for their first attempt.
+//! A cache of newly stored messages, kept in memory for their first delivery attempt.
 //!
-//! Most mail is sent as soon as it is stored, and is then not read from the database at all. What
-//! is here is what the database has: a message leaves as soon as one of its recipients changes.
-//! There is room for what is about to be sent and no more, so that a backlog takes no memory.
+//! Most mail is sent as soon as it is stored, and then never has to be read from the database. The
+//! cache always agrees with the database, because a message is evicted as soon as one of its
+//! recipients changes. It is sized only for mail that is about to be sent, so a backlog uses no
+//! additional memory.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -16,15 +17,16 @@ use parking_lot::Mutex;
 use crate::codec::{self, Unreadable};
 use crate::model::{Stored, Waiting};
 
-/// Bytes of messages that are kept, as [`Message::size`] counts them.
+/// The capacity of the cache in bytes, as counted by `size`.
 const BYTES_MAX: usize = 32 << 20;
-/// A message that nobody has taken for so long waits for something, and is read when it is over.
+/// A message still cached after this long is evidently delayed. It is evicted, and read from the
+/// store when its turn comes.
 const AGE_MAX: Duration = Duration::from_secs(10);
 
-/// A message as it was stored: all of its recipients wait for their first attempt.
+/// A cached message, none of whose recipients has been attempted yet.
 #[derive(Debug)]
 pub(crate) struct Message {
-    /// As it is in the store.
+    /// The encoded envelope, as in the store.
     pub(crate) envelope: Bytes,
     /// The due time of all recipients.
     pub(crate) due: Timestamp,
@@ -32,13 +34,13 @@ pub(crate) struct Message {
 }
 
 impl Message {
-    /// Memory that it takes, roughly.
+    /// The approximate memory used by the message.
     fn size(&self) -> usize {
         const OVERHEAD: usize = 512;
         OVERHEAD + self.envelope.len() + self.body.len()
     }
 
-    /// The message as delivery reads it from the store.
+    /// Decodes the message into the form in which delivery would load it from the store.
     fn read(self, locator: Locator) -> Result<(Stored, Bytes), Unreadable> {
         let envelope = codec::read_envelope(&self.envelope)?;
         let waiting = |(recipient, _)| Waiting {
@@ -55,27 +57,27 @@ impl Message {
     }
 }
 
-/// What an entry did to a message.
+/// The effect of an applied entry on the cache.
 #[derive(Debug)]
 pub(crate) enum News {
-    /// It was stored.
+    /// A message was stored.
     Stored(Locator, Message),
-    /// One of its recipients changed.
+    /// A recipient of this message changed.
     Changed(Locator),
 }
 
-/// The messages of all partitions that this node leads.
+/// The message cache for all partitions that this node leads.
 #[derive(Debug, Default)]
 pub struct Fresh {
     kept: Mutex<Kept>,
-    /// Long bodies whose pieces are stored, and whose messages are about to be.
+    /// Large bodies whose chunks are stored and whose messages are about to be stored.
     lent: Mutex<HashMap<Piece, Bytes>>,
 }
 
-/// The first piece of a long body: its group, its entry, and its number there.
+/// Identifies the first chunk of a large body: group, log index and part number.
 type Piece = (GroupId, u64, u32);
 
-/// A long body that is lent. It is given back when this is dropped.
+/// A guard that keeps a large body available to the cache until it is dropped.
 #[derive(Debug)]
 pub struct Lent<'a> {
     fresh: &'a Fresh,
@@ -91,25 +93,27 @@ impl Drop for Lent<'_> {
 #[derive(Debug, Default)]
 struct Kept {
     messages: HashMap<Locator, Message>,
-    /// In the order in which they came, with some that have left since.
+    /// The messages in insertion order, including some that have since been removed.
     order: VecDeque<(Instant, Locator)>,
     bytes: usize,
 }
 
 impl Fresh {
-    /// Lends a body whose pieces are stored, so that it need not be put together again from the store.
+    /// Makes a body whose chunks are stored available to the cache, so that it need not be
+    /// reassembled from the store.
     pub fn lend(&self, group: GroupId, first: &proto::BodyRef, body: Bytes) -> Lent<'_> {
         let first = (group, first.index, first.part);
         self.lent.lock().insert(first, body);
         Lent { fresh: self, first }
     }
 
-    /// The body that begins with this piece, if it is lent.
+    /// Returns the body that starts with this chunk, if it is currently lent to the cache.
     pub(crate) fn lent(&self, group: GroupId, first: &proto::BodyRef) -> Option<Bytes> {
         self.lent.lock().get(&(group, first.index, first.part)).cloned()
     }
 
-    /// Takes what entries did, in their order. Of a group that is `led` elsewhere nothing is kept.
+    /// Applies cache updates in order. New messages are cached only if this node leads the group
+    /// (`led`).
     pub(crate) fn record(&self, led: bool, news: impl Iterator<Item = News>) {
         let now = monotonic();
         let mut kept = self.kept.lock();
@@ -122,14 +126,14 @@ impl Fresh {
         }
     }
 
-    /// The message, if it is here and nothing has changed since it was stored. It is read from the
-    /// store from then on.
+    /// Removes and returns a message, if it is cached and unchanged since it was stored. Later
+    /// reads go to the store.
     pub fn take(&self, locator: Locator) -> Option<Result<(Stored, Bytes), Unreadable>> {
         let message = self.kept.lock().remove(locator)?;
         Some(message.read(locator))
     }
 
-    /// The state of a group was replaced.
+    /// Evicts all messages of a group whose state was replaced.
     pub(crate) fn forget(&self, group: GroupId) {
         let mut kept = self.kept.lock();
         let gone: Vec<_> = kept.messages.keys().filter(|at| at.group == group).copied().collect();
@@ -140,7 +144,8 @@ impl Fresh {
 }
 
 impl Kept {
-    /// Keeps a message if there is room. Those that came first are sent first, so they stay.
+    /// Caches a message if there is room. Older messages are sent first, so they are not evicted in
+    /// favour of new ones.
     fn insert(&mut self, now: Instant, locator: Locator, message: Message) {
         while let Some((came, first)) = self.order.front().copied() {
             if self.messages.contains_key(&first) && now < came + AGE_MAX {
@@ -186,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_given_once_as_the_store_would_give_it() {
+    fn a_message_is_returned_once_in_its_stored_form() {
         let fresh = Fresh::default();
         fresh.record(true, [stored(1, 3)].into_iter());
         let (message, body) = fresh.take(at(1)).unwrap().unwrap();
@@ -198,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_changed_or_is_led_elsewhere_is_not_given() {
+    fn changed_messages_and_those_of_groups_led_elsewhere_are_not_cached() {
         let fresh = Fresh::default();
         fresh.record(true, [stored(1, 3), stored(2, 3), News::Changed(at(1))].into_iter());
         fresh.record(false, [stored(3, 3)].into_iter());
@@ -208,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_backlog_the_first_ones_stay_and_memory_does_not_grow() {
+    fn under_a_backlog_the_oldest_messages_stay_and_memory_is_bounded() {
         let fresh = Fresh::default();
         fresh.record(true, (1..100).map(|index| stored(index, 1 << 20)));
         assert!(fresh.kept.lock().bytes <= BYTES_MAX);

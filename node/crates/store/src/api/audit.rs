@@ -1,4 +1,4 @@
-//! Looks at whole states: audits of partitions, on a thread of their own.
+//! Partition audits. Each audit reads a database snapshot on a dedicated thread.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,11 +18,12 @@ use crate::db::{StoreError, keys};
 use crate::proposer::When;
 use crate::queue::Queue;
 
-/// How long the other replicas have to begin to wait before the leader goes on to the entry.
+/// How long the leader waits before advancing the log to the audit point, so that the other
+/// replicas can register for it.
 const OTHERS: Duration = Duration::from_millis(300);
-/// How long a replica waits for an entry.
+/// How long a replica waits to reach the audit point.
 const REACH: Duration = Duration::from_secs(10);
-/// Entries that an audit adds to a log at most, to reach its point.
+/// The maximum number of no-op entries that an audit appends to reach its audit point.
 const NUDGES: usize = 5000;
 
 impl Examine for Queue {
@@ -60,8 +61,8 @@ impl Examine for Queue {
 }
 
 impl Queue {
-    /// Brings the log to `index` by commands that change nothing, when this node leads: on a
-    /// cluster without mail nothing else would.
+    /// If this node is the leader, advances the log to `index` with no-op commands; on an idle
+    /// cluster it would never get there otherwise.
     async fn reach(&self, group: GroupId, index: u64) {
         for _ in 0..NUDGES {
             if !self.index.led().iter().any(|(led, _)| *led == group) {
@@ -76,7 +77,7 @@ impl Queue {
     }
 }
 
-/// Takes a snapshot at the point and audits it. Blocks.
+/// Takes a snapshot at the audit point and audits it. This function blocks.
 fn look(
     database: &Database,
     point: &AuditPoint,
@@ -84,7 +85,7 @@ fn look(
     nobody_waits: &dyn Fn() -> bool,
 ) -> Result<Audited, AuditError> {
     let _one_of_few = database.captures.looks.try_acquire().map_err(|_| {
-        AuditError::Failed("other audits are going on: try again when they have ended".to_owned())
+        AuditError::Failed("other audits are running: try again when they have finished".to_owned())
     })?;
     let until = clock::monotonic() + point.most;
     let expired = || clock::monotonic() >= until || nobody_waits();
@@ -116,7 +117,7 @@ fn look(
     })
 }
 
-/// The database as it is when exactly entry `index` of the group is applied.
+/// Takes a database snapshot at the moment when exactly entry `index` of the group is applied.
 fn frozen_at<'a>(
     database: &'a Database,
     group: GroupId,

@@ -1,4 +1,5 @@
-//! The way out: the doors of delivery, of the streamer and of the collector.
+//! Dequeueing: the queue's implementation of the interfaces for delivery, the accounting streamer
+//! and the collector.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,8 +25,9 @@ use crate::proposer::{Failure, When};
 use crate::queue::Queue;
 use crate::raft::group::ProposeError;
 
-/// A report or operation fails because another node is responsible now, this node stops, or it is
-/// too large. In doubt the next leader finds out.
+/// Maps a proposal failure to the error for callers: another node is now responsible, this node is
+/// stopping, or the command is too large. An unknown outcome counts as lost leadership, and the
+/// next leader resolves it.
 pub(crate) const fn report_error(failure: Failure) -> ReportError {
     match failure {
         Failure::NotLeader | Failure::Unknown | Failure::Busy => ReportError::LostLeadership,
@@ -35,7 +37,8 @@ pub(crate) const fn report_error(failure: Failure) -> ReportError {
 }
 
 impl Queue {
-    /// Reads the state of a partition; after a failure the default, and the node stops.
+    /// Runs a read on the state of a group. On failure it returns the default value, and the node
+    /// stops.
     pub(crate) async fn read<T: Default + Send + 'static>(
         &self,
         group: GroupId,
@@ -47,7 +50,7 @@ impl Queue {
         read.await.unwrap_or_else(|error| self.read_failed(&error))
     }
 
-    /// A queue was read from its start: its first row is its next.
+    /// If a queue was read from its start, updates its next due time from the first row.
     fn saw(&self, group: GroupId, queue: &QueueName, from: Start, due: &[Due]) {
         if from == Start::default()
             && let Some(first) = due.first()
@@ -180,7 +183,7 @@ impl Work for Queue {
                 None => None,
             };
             let draft = Draft::report(report, pieces).in_term(term);
-            // Whoever reads after this must not find the recipient once more.
+            // Wait until it is applied, so that a later read cannot find the recipient due again.
             let told = self.propose(group, draft, When::Applied).await;
             told.map(drop).map_err(report_error)
         })

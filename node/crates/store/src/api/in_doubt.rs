@@ -1,4 +1,5 @@
-//! Attempts whose result is not known are noted in the partitions that hold their recipients.
+//! In-doubt deliveries: attempts with unknown results are marked in the partitions that hold their
+//! recipients.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -15,7 +16,7 @@ use super::dequeue::report_error;
 use crate::proposer::When;
 use crate::queue::Queue;
 
-/// Recipients that one command marks at most.
+/// The maximum number of recipients that one command marks.
 const TARGETS: usize = 500;
 
 impl MarkUnknown for Queue {
@@ -37,8 +38,9 @@ impl MarkUnknown for Queue {
             }
             if changed > 0 && self.format() < DUPLICATES_FORMAT {
                 tracing::warn!(
-                    "the accounting field possibleDuplicate and the count of mtactl audit need \
-                     cluster level {DUPLICATES_FORMAT}: mtactl cluster upgrade"
+                    "possible duplicates are not recorded: the accounting field \
+                     possibleDuplicate and the count in mtactl audit need cluster level \
+                     {DUPLICATES_FORMAT}; run mtactl cluster upgrade"
                 );
             }
             Ok(changed)
@@ -46,7 +48,7 @@ impl MarkUnknown for Queue {
     }
 }
 
-/// Attempts of `group` by their term, in pieces that are not long.
+/// Groups the attempts of `group` by term and splits them into batches of limited size.
 fn pieces(group: GroupId, dots: Vec<FinalDot>) -> Vec<(u64, Vec<FinalDot>)> {
     let mut terms: BTreeMap<u64, Vec<FinalDot>> = BTreeMap::new();
     for dot in dots.into_iter().filter(|dot| dot.locator.group == group) {

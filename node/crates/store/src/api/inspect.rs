@@ -1,4 +1,4 @@
-//! What operators ask.
+//! Queue inspection and manipulation for operators: the implementation of `Inspect`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -18,7 +18,7 @@ use super::dequeue::report_error;
 use crate::proposer::When;
 use crate::queue::Queue;
 
-/// Recipients that one command changes at most.
+/// The maximum number of recipients that one command changes.
 const TARGETS: usize = 500;
 
 impl Inspect for Queue {
@@ -93,7 +93,8 @@ impl Inspect for Queue {
                 if located.stored.is_some() {
                     return Some(located);
                 }
-                // A replica that is behind may have it elsewhere.
+                // This replica may be lagging, so keep searching: another partition may still have
+                // the message queued.
                 finished = finished.or(Some(located));
             }
             finished
@@ -139,15 +140,15 @@ impl Inspect for Queue {
     }
 }
 
-/// Messages read at a time where there is no index.
+/// The number of messages read per page when searching without an id index.
 const PAGE: usize = 64;
-/// Recipients of a queue and partition among which the oldest message is looked for.
+/// How many recipients per queue and partition are scanned to find the oldest message.
 const LOOKED_AT: usize = 1000;
 
 impl Queue {
-    /// When the oldest message of a partition was received. To step over rows that were removed takes
-    /// long after a busy day, so it is remembered where the open ones begin: entries before that bring
-    /// no new ones.
+    /// When the oldest message of a partition was received. Skipping deleted rows is slow after a
+    /// busy day, so the log index of the first open message is cached; no message can appear before
+    /// it.
     pub(crate) async fn first(&self, group: GroupId) -> Option<Timestamp> {
         let member = self.members.get(&group)?;
         let applied = member.group.figures().applied;
@@ -158,8 +159,8 @@ impl Queue {
         first.map(|(_, received_at)| received_at)
     }
 
-    /// The position of a message in a partition. Messages that came before this version made an
-    /// index are looked for page by page.
+    /// Finds the locator of a message in a partition. Messages stored by an older version, which
+    /// kept no id index, are searched page by page.
     async fn locate(&self, group: GroupId, id: MessageId) -> Option<Locator> {
         let (found, indexed) = self.read(group, move |state| state.locate(id)).await;
         if found.is_some() || indexed {
@@ -176,7 +177,7 @@ impl Queue {
     }
 }
 
-/// One operation for each partition, none of them long.
+/// Splits an operation by partition, and further into commands of limited size.
 fn split(operation: Operation) -> Vec<(GroupId, Operation)> {
     let (targets, make): (_, Box<dyn Fn(Vec<Target>) -> Operation>) = match operation {
         Operation::Delete { targets } => {

@@ -1,4 +1,5 @@
-//! The door of the meta group, and who leads what.
+//! The queue's implementation of the meta group and Raft group interfaces: cluster metadata,
+//! leadership and placement.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,13 +25,13 @@ use crate::proposer::When;
 use crate::queue::Queue;
 use crate::raft::membership;
 
-/// Where the members of a cluster are.
+/// The cluster listener address of each member.
 pub(crate) fn addresses(cluster: &Cluster) -> BTreeMap<NodeId, String> {
     let members = cluster.members.iter();
     members.map(|(node, member)| (*node, member.address.clone())).collect()
 }
 
-/// Keeps the way to other nodes current.
+/// Spawns the task that keeps the peer addresses in sync with the cluster metadata.
 pub(crate) fn follow_addresses(queue: &Queue) -> JoinHandle<()> {
     let (mut cluster, peers) = (queue.meta.cluster.clone(), queue.peers.clone());
     tokio::spawn(async move {
@@ -44,7 +45,7 @@ pub(crate) fn follow_addresses(queue: &Queue) -> JoinHandle<()> {
 }
 
 impl Queue {
-    /// The way to other nodes.
+    /// The connections to other nodes.
     #[must_use]
     pub fn peers(&self) -> Arc<dyn Peers> {
         Arc::clone(&self.peers)
@@ -102,7 +103,7 @@ impl Meta for Queue {
     fn warm_ups(&self) -> BoxFuture<'_, Vec<WarmUp>> {
         let found = self.read(GroupId::META, |state| {
             let (from, to) = keys::warm_ups();
-            // The machine bounds their number.
+            // No limit is needed: the state machine bounds the number of these rows.
             let rows = state.rows(Table::State, &from, &to, usize::MAX)?;
             let read = |row: &Row| WarmUp::decode(row.value.as_slice());
             let all = rows.iter().map(read).collect::<Result<Vec<_>, _>>();

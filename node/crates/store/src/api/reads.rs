@@ -1,4 +1,4 @@
-//! Reads of a partition's rows. They block, on a reader thread.
+//! Read queries on a partition's rows. They block, and run on a reader thread.
 
 use bytes::{Bytes, BytesMut};
 use convoy_base::clock::Timestamp;
@@ -20,13 +20,13 @@ use crate::db::overlay::Overlay;
 
 type Result<T> = std::result::Result<T, MachineError>;
 
-/// The bytes of a message, or why they cannot be read.
+/// The body of a message, or why it cannot be read.
 type Body = std::result::Result<Bytes, BodyFault>;
 
-/// Rows of the table of messages that one step of the scrub looks at.
+/// The number of message table rows that one scrub step checks.
 const SCRUB_ROWS: usize = 256;
 
-/// The state of a partition.
+/// Read access to the state of a partition.
 pub(crate) struct State<'a> {
     database: &'a Database,
     group: GroupId,
@@ -38,7 +38,7 @@ fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M> {
 }
 
 fn broken(what: &str) -> MachineError {
-    MachineError::Inconsistent(format!("key of {what}"))
+    MachineError::Inconsistent(format!("malformed key of {what}"))
 }
 
 impl<'a> State<'a> {
@@ -48,7 +48,7 @@ impl<'a> State<'a> {
         Self { database, group, view }
     }
 
-    /// A row as it is.
+    /// Reads one raw row.
     pub(crate) fn row(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
         self.view.get(table, key)
     }
@@ -82,7 +82,8 @@ impl<'a> State<'a> {
         found.iter().map(|row| read(&row.key)).collect()
     }
 
-    /// The position of a message by its id; and whether the index holds all messages of its age.
+    /// Looks up a message by its id. Also returns whether the id index covers messages of that age,
+    /// which makes a miss conclusive.
     pub(crate) fn locate(&self, id: MessageId) -> Result<(Option<Locator>, bool)> {
         let bytes = codec::message_id(id);
         for key in [keys::token(&bytes), keys::open_id(&bytes)] {
@@ -99,10 +100,10 @@ impl<'a> State<'a> {
         Ok((None, since != 0 && id.time().0 >= since))
     }
 
-    /// When the oldest tokens were made, of those that are older than `before`.
+    /// The creation times of the oldest deduplication keys, among those older than `before`.
     pub(crate) fn token_times(&self, before: Timestamp, limit: usize) -> Result<Vec<Timestamp>> {
         let (from, to) = keys::tokens_before(before.0);
-        let time = |row: &Row| keys::read_token_time(&row.key).ok_or_else(|| broken("a token"));
+        let time = |row: &Row| keys::read_token_time(&row.key).ok_or_else(|| broken("a deduplication record"));
         self.view.scan(Table::Token, &from, &to, limit)?.iter().map(time).collect()
     }
 
@@ -121,10 +122,12 @@ impl<'a> State<'a> {
         Ok(Stored { locator, envelope, waiting })
     }
 
-    /// The open recipients. Those that were moved to another queue are named with that one.
+    /// Reads the open recipients, and updates `envelope` with the current queue of any that were
+    /// moved.
     fn waiting(&self, at: Locator, envelope: &mut Envelope) -> Result<Vec<Waiting>> {
         let found = if envelope.recipients.len() == 1 {
-            // A scan opens every table file; a look-up is kept from most by their filters.
+            // A scan opens every SST file, whereas Bloom filters let a point lookup skip most of
+            // them.
             let key = keys::recipient(at, 0);
             Vec::from_iter(self.view.get(Table::Recipient, &key)?.map(|value| Row { key, value }))
         } else {
@@ -144,8 +147,8 @@ impl<'a> State<'a> {
         Ok(waiting)
     }
 
-    /// A message with its open recipients, and its bytes unless they are more than `max_bytes` or
-    /// are damaged.
+    /// Reads a message with its open recipients, and its body unless that exceeds `max_bytes` or is
+    /// damaged.
     pub(crate) fn whole(&self, at: Locator, max_bytes: u64) -> Result<Option<Whole>> {
         let Some(row) = self.view.get(Table::Message, &keys::message(at))? else {
             return Ok(None);
@@ -157,7 +160,7 @@ impl<'a> State<'a> {
         Ok(self.body_of(at, &row)?.map(|body| Whole { stored, body: body.ok() }))
     }
 
-    /// The bytes of a message, or why they cannot be read.
+    /// Reads the body of a message, or the reason why it cannot be read.
     pub(crate) fn body_or_fault(&self, at: Locator) -> Result<Option<Body>> {
         match self.view.get(Table::Message, &keys::message(at))? {
             Some(row) => self.body_of(at, &row),
@@ -190,8 +193,8 @@ impl<'a> State<'a> {
         })
     }
 
-    /// One step of the scrub: reads the bodies of messages after `after`. Returns their size, and the
-    /// last message unless there was none.
+    /// One scrub step: reads the bodies of the messages after `after`. Returns the bytes read and
+    /// the last message checked, if any.
     pub(crate) fn verify_bodies(&self, after: Option<Locator>) -> Result<(usize, Option<Locator>)> {
         let from = after.map_or_else(|| keys::messages_from(0), keys::message_after);
         let (mut size, mut last) = (0, None);
@@ -224,11 +227,11 @@ impl<'a> State<'a> {
     pub(crate) fn oldest(&self, queue: &QueueName, limit: usize) -> Result<Option<Oldest>> {
         let due = self.due(queue, Timestamp(0), Timestamp(u64::MAX), limit)?;
         let mut messages: Vec<Locator> = due.iter().map(|due| due.locator).collect();
-        // They are stored in the order in which they came.
+        // Locators are ordered by arrival.
         messages.sort_unstable();
         messages.dedup();
         for at in messages {
-            // It may have been finished between the two reads.
+            // The message may have been finished between the two reads.
             if let Some(row) = self.view.get(Table::Message, &keys::message(at))? {
                 let may_be_older = due.len() >= limit;
                 return Ok(Some(Oldest { received_at: received_at(&row)?, may_be_older }));
@@ -237,13 +240,13 @@ impl<'a> State<'a> {
         Ok(None)
     }
 
-    /// The first open message that entry `index` or a later one brought: its entry, and when it was
-    /// received.
+    /// Finds the first open message stored by entry `index` or later, and returns its log index and
+    /// time of receipt.
     pub(crate) fn first_from(&self, index: u64) -> Result<Option<(u64, Timestamp)>> {
         let end = [u8::MAX; 12];
         let found = self.view.scan(Table::Message, &keys::messages_from(index), &end, 1)?;
         let Some(row) = found.first() else { return Ok(None) };
-        // Its own row comes before others that it has.
+        // A message's main row sorts before its other rows.
         let Some(at) = keys::read_message(self.group, &row.key) else { return Ok(None) };
         Ok(Some((at.index, received_at(&row.value)?)))
     }
@@ -251,7 +254,8 @@ impl<'a> State<'a> {
     /// Rows of the outbox after `after`.
     pub(crate) fn outbox(&self, after: OutboxPosition, limit: usize) -> Result<Vec<OutboxRow>> {
         let from = match self.view.get(Table::State, keys::ACKNOWLEDGED)? {
-            // What is acknowledged is gone, and would only be skipped slowly.
+            // Start after the acknowledged rows: they are deleted, and skipping their tombstones is
+            // slow.
             Some(acknowledged) => acknowledged.max(keys::outbox_after(after)),
             None => keys::outbox_after(after),
         };

@@ -1,4 +1,4 @@
-//! How the groups of this node stand, for operators.
+//! Status queries for operators: this node's groups and the space on its file system.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -9,7 +9,7 @@ use crate::maintenance::housekeeping;
 use crate::queue::Queue;
 
 impl Queue {
-    /// All groups of this node, with the term in which it leads, if it does.
+    /// All groups of this node, each with the term in which this node leads it, if it does.
     #[must_use]
     pub fn groups(&self) -> Vec<(GroupId, Option<u64>)> {
         let led = self.index.led();
@@ -17,24 +17,24 @@ impl Queue {
         self.members.keys().map(|&group| (group, term(group))).collect()
     }
 
-    /// Recipients that this node has marked since its start, as nobody knows what came of their last
-    /// attempt.
+    /// The number of recipients that this node has marked since startup as having an attempt with
+    /// an unknown result.
     #[must_use]
     pub fn marked_unknown(&self) -> u64 {
         self.index.unknown.load(Ordering::Relaxed)
     }
 }
 
-/// A file system.
+/// The size and free space of a file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Space {
-    /// Bytes that may still be written.
+    /// The bytes available for writing.
     pub free_bytes: u64,
-    /// Bytes in all.
+    /// The total size in bytes.
     pub size_bytes: u64,
 }
 
-/// The file system of `directory`; `None` when it cannot be asked.
+/// The size and free space of the file system that holds `directory`; `None` if the query fails.
 #[must_use]
 pub fn space(directory: &Path) -> Option<Space> {
     housekeeping::space(directory).ok()

@@ -1,4 +1,5 @@
-//! The way in.
+//! Message submission: chooses a partition, replicates the message, and retries without storing it
+//! twice.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -20,23 +21,23 @@ use parking_lot::Mutex;
 use crate::proposer::{Failure, Told, When};
 use crate::queue::Queue;
 
-/// Recipients of one message.
+/// The maximum number of recipients of one message.
 const MAX_RECIPIENTS: usize = 50_000;
-/// Pieces of one body on their way at a time.
+/// The maximum number of chunks of one body in flight.
 const PIECES_IN_FLIGHT: usize = 4;
-/// How long a message waits for a leader before its client is told to come back. An election takes
-/// a second or two.
+/// How long a submission waits for a leader before the client gets a temporary error. An election
+/// takes a second or two.
 const QUORUM_PATIENCE: Duration = Duration::from_secs(5);
-/// Between tries to store a message.
+/// The delay between attempts to store a message.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
-/// How long a partition takes new messages before the next one does.
+/// How long one partition receives new messages before the round-robin moves to the next.
 const TURN_MS: u64 = 500;
-/// Ids that are remembered as perhaps stored.
+/// The maximum number of in-doubt message ids that are remembered.
 const UNCERTAIN: usize = 65_536;
 
-/// Ids of messages that may be stored although nobody was told so, and where. A message with such
-/// an id goes to the same group again, and is answered only when the state has said whether it was
-/// there.
+/// The ids of messages that may have been stored without an acknowledgement, with their groups. A
+/// retry with such an id goes to the same group, and is acknowledged only after the state machine
+/// has checked for a duplicate.
 #[derive(Default)]
 pub(crate) struct Uncertain(Mutex<Ids>);
 
@@ -65,11 +66,12 @@ impl Uncertain {
     }
 }
 
-/// Makes the id uncertain unless the outcome becomes known: also when the future is dropped.
+/// Records the id as in doubt on drop, unless the outcome has become known. This also covers a
+/// cancelled future.
 struct Guard {
     uncertain: Arc<Uncertain>,
     id: MessageId,
-    /// Where it is being stored.
+    /// The group in which the message is being stored.
     group: Option<GroupId>,
 }
 
@@ -98,7 +100,7 @@ impl Inbox for Queue {
 }
 
 impl Queue {
-    /// Stores a message. `maybe_at` is where it may be already.
+    /// Stores a message. `maybe_at` is the group that may already have it.
     async fn submit_to(
         &self,
         submission: Submission,
@@ -129,7 +131,7 @@ impl Queue {
         result
     }
 
-    /// The partition that an id names: the same on every node and after every start.
+    /// The partition that an id maps to, which is the same on every node and after every restart.
     fn home_of(&self, id: MessageId) -> Option<GroupId> {
         let partitions = || self.groups.keys().filter(|group| group.is_partition());
         let turn = id.time().as_millis() / TURN_MS;
@@ -137,17 +139,17 @@ impl Queue {
         partitions().nth(usize::try_from(number).ok()?).copied()
     }
 
-    /// A partition that this node leads, or else one that another node leads. All take turns; one for
-    /// which no majority answers is passed by: with many nodes, others go on without it. After so many
-    /// `tries` that stored nothing it is another one.
+    /// Chooses a partition round-robin, preferring those that this node leads over those led
+    /// elsewhere. A partition without a quorum is skipped, since in a large cluster the others keep
+    /// working. `tries`, the number of attempts that stored nothing, advances the choice.
     fn partition_for(&self, id: MessageId, tries: u64) -> Option<GroupId> {
         let mut led = self.index.led();
         led.retain(|(group, _)| group.is_partition());
         let works = |(group, term): &(GroupId, u64)| {
             self.members.get(group).is_some_and(|member| member.group.may_send(*term))
         };
-        // An entry costs much the same with one message as with many, so what comes at the same
-        // time goes to as few partitions as keep the processors busy.
+        // An entry costs about the same for one message as for many, so concurrent messages go to
+        // the fewest partitions that keep the CPUs busy.
         let turn = id.time().as_millis() / TURN_MS + rand::random_range(0..self.abreast) + tries;
         if let Some((group, _)) = from_turn(&led, turn, works) {
             return Some(*group);
@@ -155,15 +157,16 @@ impl Queue {
         let partitions = self.groups.keys().copied().filter(|group| group.is_partition());
         let partitions: Vec<GroupId> = partitions.collect();
         let elsewhere = from_turn(&partitions, turn, |group| self.is_served_elsewhere(*group));
-        // A majority may only be slow. One that is gone is waited for without a place in its log.
+        // As a last resort, use a partition whose quorum may only be slow. If the quorum is known
+        // to be gone, wait without appending to its log.
         let may_answer = |(group, _): &(GroupId, u64)| {
             self.members.get(group).is_some_and(|member| !member.group.leads_in_vain())
         };
         elsewhere.copied().or_else(|| from_turn(&led, turn, may_answer).map(|(group, _)| *group))
     }
 
-    /// Stores a message in some partition. When it is not known whether a try succeeded, the next
-    /// one goes to the same partition, which recognises the message by its id.
+    /// Stores a message in some partition. If the outcome of an attempt is unknown, the retry goes
+    /// to the same partition, which detects a duplicate by its id.
     async fn store_somewhere(
         &self,
         submission: &Submission,
@@ -171,7 +174,8 @@ impl Queue {
         mut maybe_at: Option<GroupId>,
     ) -> Result<Accepted, SubmitError> {
         let id = submission.envelope.id;
-        // Not so because of its home alone: what has one comes again under the same id.
+        // Having a fixed partition (`maybe_at`) does not by itself put the message in doubt: such a
+        // message is always retried under the same id.
         let mut in_doubt = self.uncertain.group_of(id).is_some();
         let until = clock::monotonic() + QUORUM_PATIENCE;
         let mut tries = 0;
@@ -214,7 +218,7 @@ impl Queue {
         let id = submission.envelope.id;
         let pieces = self.store_pieces(group, id, &submission.body, None).await;
         let pieces = pieces.map_err(|failure| match failure {
-            // Pieces alone are no message.
+            // Even if some chunks were stored, the message itself was not.
             Failure::Unknown | Failure::NotLeader => Failure::NotLeader,
             Failure::Busy | Failure::Stopping | Failure::TooLarge => failure,
         })?;
@@ -227,7 +231,8 @@ impl Queue {
         let member = self.members.get(&group).ok_or(Failure::NotLeader)?;
         match self.leader_of(group) {
             Some(node) if node != self.node => self.propose_at(node, group, &draft, when).await,
-            // Nearly all of it is stored: to refuse it now would be to get it all again.
+            // The chunks are already stored, so wait for room: refusing now would make the client
+            // send the whole body again.
             Some(_) | None if has_pieces => member.proposer.propose(draft, when).await,
             Some(_) | None => {
                 let answer = member.proposer.offer(draft, when)?;
@@ -236,7 +241,7 @@ impl Queue {
         }
     }
 
-    /// Stores the body of a long message piece by piece; `None` for a body that fits.
+    /// Stores a large body in chunks; returns `None` if the body fits into one entry.
     pub(crate) async fn store_pieces(
         &self,
         group: GroupId,
@@ -256,7 +261,8 @@ impl Queue {
                 let size_bytes = piece.len() as u64;
                 let mut draft = Draft::chunk(id, piece);
                 draft.term = term;
-                // Applied, since the answer says where the bytes are within the entry.
+                // Wait until it is applied, because the result gives the chunk's part number within
+                // the entry.
                 let told = self.propose(group, draft, When::Applied).await?;
                 match told.answer {
                     Some(Answer::Piece(part)) => {
@@ -270,15 +276,15 @@ impl Queue {
     }
 }
 
-/// The first one that is fit, beginning with the one whose turn it is.
+/// Returns the first item that satisfies `is_fit`, searching cyclically from position `turn`.
 fn from_turn<T>(all: &[T], turn: u64, is_fit: impl Fn(&T) -> bool) -> Option<&T> {
     let first = usize::try_from(turn.checked_rem(all.len() as u64)?).ok()?;
     let (before, after) = all.split_at(first);
     after.iter().chain(before).find(|one| is_fit(one))
 }
 
-/// What is told when nothing more is tried. A message that an earlier try may have stored is not
-/// said to be refused: it would come again under another id, and be two messages.
+/// The error to return when giving up. If an earlier attempt may have stored the message, it is not
+/// reported as refused: the client would resend it under another id, creating a duplicate.
 fn not_now(why: SubmitError, in_doubt: bool) -> SubmitError {
     if in_doubt { SubmitError::Unknown } else { why }
 }
@@ -288,10 +294,10 @@ fn accepted(told: Told) -> Result<Accepted, SubmitError> {
         None => Ok(Accepted { locator: told.at, repeated: false }),
         Some(Answer::Stored(locator)) => Ok(Accepted { locator, repeated: false }),
         Some(Answer::Repeated(locator)) => Ok(Accepted { locator, repeated: true }),
-        // Its pieces have expired.
+        // The message's chunks have expired.
         Some(Answer::Refused) => Err(SubmitError::NoQuorum),
         Some(Answer::Done | Answer::Changed(_) | Answer::Number(_) | Answer::Piece(_)) => {
-            Err(SubmitError::Failed("a submission was answered as something else".into()))
+            Err(SubmitError::Failed("unexpected result for a submission".into()))
         }
     }
 }

@@ -1,10 +1,10 @@
-//! The thread that applies committed entries of one group to its machine.
+//! The applier thread, which applies the committed entries of one group to its state machine.
 //!
-//! Changes, applied position and membership go into one batch that is not synced: the log is, and
-//! after a crash its last entries are applied again. Of machines that allow it, the changes of many
-//! entries wait for a moment and are written together ([`super::recent`]); a machine settles its own
-//! files before. The thread also removes bodies that neither the state nor the log needs: a body
-//! goes when its message is finished and its log record is purged, whichever comes last.
+//! Changes, applied index and membership are written in one batch without fsync: the log is synced,
+//! and its last entries are applied again after a crash. If the state machine allows it, the
+//! changes of many entries are briefly held in a write-back cache and written together, after the
+//! state machine has synced its own files. The thread also deletes bodies that are no longer
+//! needed, which is when their message is finished and their log entry is purged.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
@@ -33,7 +33,7 @@ use super::write_back::Recent;
 use super::{FatalHook, PanicGuard, StoreError, keys};
 use crate::compression;
 
-/// Log entries whose bodies are swept in one batch.
+/// The number of log entries whose bodies are swept in one batch.
 const SWEEP_STEP: u64 = 4096;
 
 /// Called on the applier's thread when an entry's changes can be read.
@@ -49,13 +49,13 @@ enum Job {
     Apply(Vec<ApplyEntry>, oneshot::Sender<Result<(), StoreError>>),
     Install(proto::Applied, Staged, oneshot::Sender<Result<(), StoreError>>),
     Clear(oneshot::Sender<Result<(), StoreError>>),
-    /// Writes out what waits.
+    /// Flushes the write-back cache.
     Write(oneshot::Sender<Result<(), StoreError>>),
     Sweep,
     Stop,
 }
 
-/// Hands work to the thread, and knows what it has done.
+/// A handle for sending work to the applier thread and reading its progress.
 #[derive(Clone)]
 pub struct Applier {
     tx: Sender<Job>,
@@ -65,7 +65,7 @@ pub struct Applier {
 struct Shared {
     group: GroupId,
     applied: Mutex<Option<proto::Applied>>,
-    /// Entries up to here are applied, and not only in memory.
+    /// The index up to which applied changes are written to the database, not just cached.
     written: AtomicU64,
     epoch: Arc<AtomicU16>,
     live: LiveBodies,
@@ -74,13 +74,13 @@ struct Shared {
     log: Arc<GroupLog>,
 }
 
-/// The thread.
+/// The owner of the applier thread, used to stop it.
 pub(crate) struct ApplierThread {
     tx: Sender<Job>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// What the thread owns.
+/// The state owned by the applier thread.
 struct Worker {
     group: GroupId,
     database: Arc<Database>,
@@ -96,7 +96,7 @@ struct Worker {
 }
 
 impl Applier {
-    /// Opens the state and starts the thread. Blocks.
+    /// Opens the state and starts the thread. This function blocks.
     pub(crate) fn start(
         group: GroupId,
         database: Arc<Database>,
@@ -146,13 +146,13 @@ impl Applier {
                 context: "starting an applier thread".to_owned(),
                 source,
             })?;
-        // A crash may have come between the purge of the log and the sweep of its bodies.
+        // A crash may have occurred after the log was purged but before its bodies were swept.
         let _ = tx.send(Job::Sweep);
         let thread = ApplierThread { tx: tx.clone(), thread: Mutex::new(Some(thread)) };
         Ok((thread, Self { tx, shared }))
     }
 
-    /// What the state was applied to.
+    /// The position and membership up to which the state is applied.
     pub(crate) fn applied(&self) -> Option<proto::Applied> {
         self.shared.applied.lock().clone()
     }
@@ -169,8 +169,8 @@ impl Applier {
         rx.await.unwrap_or(Err(StoreError::Closed))
     }
 
-    /// Waits until entries up to `index` are applied in the database too, as far as they are
-    /// applied at all: before the log gives them up.
+    /// Waits until the applied entries up to `index` are written to the database, not just cached.
+    /// This must precede their purge from the log.
     pub(crate) async fn written(&self, index: u64) -> Result<(), StoreError> {
         if index <= self.shared.written.load(Ordering::Acquire) {
             return Ok(());
@@ -180,7 +180,7 @@ impl Applier {
         rx.await.unwrap_or(Err(StoreError::Closed))
     }
 
-    /// Writes a snapshot to the next epoch. Blocks.
+    /// Stages a whole snapshot under the next epoch. This function blocks.
     pub fn stage(
         &self,
         database: &Database,
@@ -191,7 +191,8 @@ impl Applier {
         Ok(staged)
     }
 
-    /// Begins to take in a snapshot of a state in `format`, piece by piece. Blocks.
+    /// Starts staging a snapshot of a state in `format`, to be written chunk by chunk. This
+    /// function blocks.
     pub(crate) fn begin_staging(
         &self,
         database: &Database,
@@ -219,25 +220,25 @@ impl Applier {
         rx.await.unwrap_or(Err(StoreError::Closed))
     }
 
-    /// Removes log, bodies and state. To be called while Raft does not run on them.
+    /// Deletes the group's log, bodies and state. Raft must not be running on them.
     pub async fn clear(&self) -> Result<(), StoreError> {
         let (tx, rx) = oneshot::channel();
         self.tx.send(Job::Clear(tx)).map_err(|_| StoreError::Closed)?;
         rx.await.unwrap_or(Err(StoreError::Closed))
     }
 
-    /// Removes bodies that the log does not need any more.
+    /// Asks the thread to delete the bodies that neither the log nor the state needs any more.
     pub(crate) fn sweep(&self) {
-        // A thread that has stopped sweeps at the next start.
+        // If the thread has stopped, the sweep happens at the next startup.
         let _ = self.tx.send(Job::Sweep);
     }
 
-    /// Waits until all is done that was asked for before.
+    /// Waits until all previously queued jobs are done.
     pub(crate) async fn caught_up(&self) -> Result<(), StoreError> {
         self.apply(Vec::new()).await
     }
 
-    /// Takes a snapshot of all that is applied.
+    /// Takes a snapshot that includes all applied entries.
     pub async fn snapshot(&self, reader: &Reader) -> Result<SnapshotSource, StoreError> {
         self.written(u64::MAX).await?;
         let shared = Arc::clone(&self.shared);
@@ -249,13 +250,13 @@ impl Applier {
 }
 
 impl ApplierThread {
-    /// Lets it finish what was sent before, and waits. Blocks.
+    /// Stops the thread after its queued jobs, and blocks until it has exited.
     pub(crate) fn stop(&self) {
         let _ = self.tx.send(Job::Stop);
         if let Some(thread) = self.thread.lock().take()
             && thread.join().is_err()
         {
-            tracing::error!("An applier thread has panicked.");
+            tracing::error!("an applier thread has panicked");
         }
     }
 }
@@ -268,7 +269,7 @@ impl Worker {
     fn run(mut self, rx: &Receiver<Job>) {
         let _guard = PanicGuard { what: "an applier thread", fatal: self.fatal.clone() };
         while let Some(job) = self.next(rx) {
-            // After a failure nothing may be built on what is in memory.
+            // After a failure the in-memory state is unreliable, so no further job may run.
             let stopped = self.failed;
             match job {
                 Job::Stop if stopped => return,
@@ -310,7 +311,7 @@ impl Worker {
         }
     }
 
-    /// The next job. Changes that waited long enough are written meanwhile.
+    /// Waits for the next job, flushing the write-back cache whenever it is due.
     fn next(&mut self, rx: &Receiver<Job>) -> Option<Job> {
         while !self.failed
             && let Some(due) = self.recent.due()
@@ -328,7 +329,8 @@ impl Worker {
     }
 
     fn write_out(&mut self) -> Result<(), MachineError> {
-        // The log may be purged of what is written.
+        // Sync the state machine's files first, because the written entries may then be purged from
+        // the log.
         self.machine.settle()?;
         self.recent.write_out(&self.database)?;
         let index = index_of(self.shared.applied.lock().as_ref());
@@ -345,7 +347,7 @@ impl Worker {
         })
     }
 
-    /// Applies entries, with a stop after each one that somebody waits for.
+    /// Applies entries, pausing after each one at which an audit wants to take a snapshot.
     fn apply(&mut self, mut entries: Vec<ApplyEntry>) -> Result<(), MachineError> {
         while let Some(last) = entries.last().map(|last| last.entry.id.index)
             && let Some(index) = self.database.captures.next(self.group, last)
@@ -414,7 +416,7 @@ impl Worker {
     fn sweep(&mut self) -> Result<(), MachineError> {
         let purged = self.log.removed();
         if self.swept < purged {
-            // In the database no message may be without its body.
+            // Flush first, so that the database never holds a message whose body has been deleted.
             self.write_out()?;
         }
         while self.swept < purged {
@@ -438,11 +440,12 @@ impl Worker {
         Ok(())
     }
 
-    /// One synced write: the replica is there, or it is not. Of what it had, the last position is
-    /// kept, and the vote.
+    /// Deletes the replica atomically, in one synced write. Only its last log position and its vote
+    /// are kept.
     fn clear(&mut self) -> Result<(), MachineError> {
         let left = self.log.left().max(self.log.extent().last);
-        // The log will not bring again what a crash takes from the machine's files.
+        // Sync the state machine's files first: without the log, data lost in a crash could not be
+        // replayed.
         self.machine.settle()?;
         self.recent.forget();
         let mut batch = self.database.batch();
@@ -481,7 +484,8 @@ impl Worker {
     }
 }
 
-/// The key after a part's. Part numbers are small: an entry holds a few megabytes at most.
+/// The part that follows `part`. The number cannot overflow, since an entry holds only a few
+/// megabytes.
 fn next(part: BodyPart) -> BodyPart {
     BodyPart { index: part.index, part: part.part.saturating_add(1) }
 }

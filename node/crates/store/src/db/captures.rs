@@ -1,8 +1,8 @@
-//! Who wants to see the state of a group as it is exactly after a certain entry.
+//! Capture points: requests to snapshot a group's state exactly after a given log entry.
 //!
-//! Replicas that are compared have to be at the same entry, and while mail flows they never are at
-//! the same time. The applier stops for a moment when it has applied the entry that somebody waits
-//! for, until that one has taken a snapshot.
+//! Replicas can only be compared at the same entry, and while mail flows they are never at the same
+//! entry at the same time. So the applier pauses briefly after applying a requested entry, until
+//! the requester has taken its snapshot.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,17 +13,18 @@ use convoy_base::id::GroupId;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-/// Looks at whole states that may go on at a time.
+/// The maximum number of concurrent audits.
 const LOOKS: usize = 2;
-/// A thread that was woken takes its snapshot within this time, or goes without.
+/// How long the applier pauses for a requester to take its snapshot.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Who waits for which entries.
+/// The registry of pending capture points.
 pub(crate) struct Captures {
-    /// Cheap to read for appliers, who are hardly ever asked.
+    /// The number of pending requests. It lets appliers skip the lock in the usual case that there
+    /// are none.
     count: AtomicUsize,
     waiting: Mutex<HashMap<GroupId, Vec<Waiting>>>,
-    /// Held while a whole state is read.
+    /// Limits the number of concurrent audits; a permit is held while a whole state is read.
     pub(crate) looks: Semaphore,
 }
 
@@ -33,7 +34,7 @@ struct Waiting {
     taken: Receiver<()>,
 }
 
-/// Somebody who waits. Dropping it lets the applier go on.
+/// A registered capture point. Dropping it lets the applier continue.
 pub(crate) struct Capture {
     reached: Receiver<()>,
     _taken: SyncSender<()>,
@@ -47,7 +48,7 @@ impl Default for Captures {
 }
 
 impl Captures {
-    /// Waits for entry `index` of `group` from now on.
+    /// Registers a capture point at entry `index` of `group`.
     pub(crate) fn register(&self, group: GroupId, index: u64) -> Capture {
         let (reached_tx, reached) = sync_channel(1);
         let (taken_tx, taken) = sync_channel(1);
@@ -57,7 +58,7 @@ impl Captures {
         Capture { reached, _taken: taken_tx }
     }
 
-    /// The first entry up to `last` that somebody waits for.
+    /// The first requested capture point of `group` up to index `last`.
     pub(crate) fn next(&self, group: GroupId, last: u64) -> Option<u64> {
         if self.count.load(Ordering::Acquire) == 0 {
             return None;
@@ -67,8 +68,8 @@ impl Captures {
         wanted.filter(|index| *index <= last).min()
     }
 
-    /// Entry `index` is applied, or was passed: whoever waits for it, or for an earlier one, takes
-    /// a snapshot now. Blocks until it has.
+    /// Signals the requesters of entry `index` and of earlier entries to take their snapshots, and
+    /// blocks until they have.
     pub(crate) fn reached(&self, group: GroupId, index: u64) {
         let mut ready = Vec::new();
         {
@@ -89,7 +90,8 @@ impl Captures {
         self.count.fetch_sub(ready.len(), Ordering::Release);
         for one in ready {
             if one.reached.try_send(()).is_ok() {
-                // Nothing is ever sent: it waits for the other side to be dropped.
+                // Nothing is ever sent on this channel; this waits for the requester to drop its
+                // end.
                 let _ = one.taken.recv_timeout(PATIENCE);
             }
         }
@@ -97,7 +99,7 @@ impl Captures {
 }
 
 impl Capture {
-    /// Waits until the entry is applied, at most for `time`. True when it is.
+    /// Waits up to `time` for the entry to be applied, and returns whether it was.
     pub(crate) fn wait(&self, time: Duration) -> bool {
         !matches!(self.reached.recv_timeout(time), Err(RecvTimeoutError::Timeout))
     }
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_one_who_has_gone() {
+    fn the_applier_does_not_wait_for_a_dropped_capture() {
         let captures = Captures::default();
         drop(captures.register(GROUP, 7));
         captures.reached(GROUP, 7);

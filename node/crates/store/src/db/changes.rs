@@ -1,6 +1,6 @@
-//! Changes of rows in memory, over rows that lie below: in older changes, or in the database.
+//! An in-memory change set, layered over older change sets or the database.
 //!
-//! What came and went before anybody below heard of it leaves nothing behind.
+//! A row that is inserted and deleted again before it reaches a lower layer leaves no tombstone.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -11,17 +11,17 @@ use convoy_state::machine::{BodyPart, Table};
 use super::StoreError;
 use super::database::{Batch, Family};
 
-/// What a row takes in memory beside its key and value, roughly.
+/// The approximate memory overhead of a row, in addition to its key and value.
 const ROW_BYTES: usize = 96;
 
-/// What a key is now.
+/// The pending state of one key.
 #[derive(Debug)]
 enum Now {
-    /// A row that nothing below has.
+    /// A row that no lower layer has.
     New(Vec<u8>),
-    /// A row, perhaps in the place of one below.
+    /// A row that may replace one in a lower layer.
     Set(Vec<u8>),
-    /// Nothing, whatever is below.
+    /// A deletion, which hides any row in a lower layer.
     Gone,
 }
 
@@ -38,21 +38,22 @@ impl Now {
     }
 }
 
-/// Shows a row; false when no more are wanted.
+/// A callback for each row; it returns false to stop the iteration.
 pub(super) type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> bool + 'v;
 
-/// Changes of one table. Keys are the machine's, without the prefix.
+/// The changes to one table. Keys do not include the group and epoch prefix.
 #[derive(Debug, Default)]
 pub(super) struct TableChanges {
-    /// Stronger than `ranges`.
+    /// Changes to single keys, which take precedence over `ranges`.
     points: BTreeMap<Vec<u8>, Now>,
-    /// Ranges of which nothing below is left.
+    /// Deleted ranges, which hide the rows of lower layers.
     ranges: Vec<(Vec<u8>, Vec<u8>)>,
     size_bytes: usize,
 }
 
 impl TableChanges {
-    /// The row, or that there is none; nothing when it did not change.
+    /// Returns `Some(Some(value))` if the row was set, `Some(None)` if it was deleted, and `None`
+    /// if it is unchanged.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
         match self.points.get(key) {
             Some(now) => Some(now.value()),
@@ -64,7 +65,7 @@ impl TableChanges {
         self.ranges.iter().any(|(from, to)| from.as_slice() <= key && key < to.as_slice())
     }
 
-    /// Adds a row where there is none.
+    /// Adds a row whose key does not exist yet.
     pub(super) fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) {
         self.set(key, value, Now::New);
     }
@@ -125,13 +126,14 @@ impl TableChanges {
             }
         }
         match self.ranges.last_mut() {
-            // Lists are mostly removed piece by piece from their beginning.
+            // Merge adjacent ranges, since rows are mostly deleted in consecutive steps from the
+            // front.
             Some((_, end)) if *end == from => *end = to,
             _ => self.ranges.push((from, to)),
         }
     }
 
-    /// Takes newer changes.
+    /// Merges newer changes into these.
     fn absorb(&mut self, newer: Self) {
         if self.points.is_empty() && self.ranges.is_empty() {
             *self = newer;
@@ -149,8 +151,8 @@ impl TableChanges {
         }
     }
 
-    /// Shows rows with `from <= key < to` in order of their keys: these over those that `below`
-    /// shows.
+    /// Visits the rows with `from <= key < to` in key order, merging these changes with the rows
+    /// that `below` yields.
     pub(super) fn each(
         &self,
         from: &[u8],
@@ -161,7 +163,8 @@ impl TableChanges {
         let range = (Bound::Included(from), Bound::Excluded(to));
         let mut points = self.points.range::<[u8], _>(range).peekable();
         let mut more = true;
-        // Both sides are in order: at each row below, first take the changes before it.
+        // Both inputs are sorted: before each row of the lower layer, visit the changes that
+        // precede it.
         below(&mut |key, value| {
             let mut changed = false;
             while more && let Some((point, now)) = points.next_if(|(p, _)| p.as_slice() <= key) {
@@ -196,27 +199,27 @@ impl TableChanges {
     }
 }
 
-/// Changes of a group's state.
+/// The changes to all tables of a group's state.
 #[derive(Debug, Default)]
 pub(super) struct StateChanges {
-    /// By the numbers of the tables in their declaration.
+    /// Indexed by the discriminant of `Table`.
     tables: [TableChanges; Table::ALL.len()],
-    /// Bodies that nothing needs any more.
+    /// Body parts that the state no longer needs.
     pub(super) released: Vec<BodyPart>,
 }
 
 impl StateChanges {
-    /// Those of one table.
+    /// The changes to one table.
     pub(super) const fn of(&self, table: Table) -> &TableChanges {
         &self.tables[table as usize]
     }
 
-    /// Those of one table, to be added to.
+    /// Mutable access to the changes to one table.
     pub(super) const fn of_mut(&mut self, table: Table) -> &mut TableChanges {
         &mut self.tables[table as usize]
     }
 
-    /// Takes newer changes.
+    /// Merges newer changes into these.
     pub(super) fn absorb(&mut self, newer: Self) {
         for (older, newer) in self.tables.iter_mut().zip(newer.tables) {
             older.absorb(newer);
@@ -224,12 +227,13 @@ impl StateChanges {
         self.released.extend(newer.released);
     }
 
-    /// Memory that they take, roughly.
+    /// The approximate memory used by the changes.
     pub(super) fn size_bytes(&self) -> usize {
         self.tables.iter().map(|changes| changes.size_bytes).sum()
     }
 
-    /// Puts them into `batch`, for the state with this prefix. Bodies are left to the caller.
+    /// Adds the changes to `batch`, under the given key prefix. Released bodies are left to the
+    /// caller.
     pub(super) fn write_to(&self, prefix: [u8; 6], batch: &mut Batch<'_>) {
         for table in Table::ALL {
             self.of(table).write_to(Family::Table(table), prefix, batch);
@@ -246,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_and_went_leaves_nothing() {
+    fn a_row_inserted_and_deleted_leaves_no_tombstone() {
         let mut changes = TableChanges::default();
         changes.insert(key(1), key(1));
         changes.put(key(1), key(2));
@@ -259,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_took_the_place_of_a_removed_one_is_removed_below_as_well() {
+    fn deleting_a_reinserted_row_keeps_the_tombstone() {
         let (mut older, mut newer) = (TableChanges::default(), TableChanges::default());
         older.delete(key(1));
         newer.insert(key(1), key(2));
@@ -271,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_that_follow_each_other_are_one() {
+    fn adjacent_deleted_ranges_are_merged() {
         let mut changes = TableChanges::default();
         changes.insert(key(3), key(3));
         for from in 0..5 {

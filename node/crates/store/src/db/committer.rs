@@ -1,9 +1,9 @@
-//! The one thread that writes logs and votes.
+//! Group commit: the single thread that writes and syncs the Raft logs and votes of all groups.
 //!
-//! It takes all that waits, of all groups, into one batch, in the order in which it was sent, and
-//! syncs once: the sync is the timer that makes batches. When a write fails, nobody knows what is
-//! on the disk, so nothing is written after that. Where syncs are slow, a batch may wait for the
-//! [`regulars`].
+//! It collects all waiting writes into one batch, in the order in which they were sent, and calls
+//! fsync once; writes that arrive during the fsync form the next batch. After a failed write the
+//! contents of the disk are unknown, so nothing more is written. If fsync is slow, a batch may wait
+//! briefly for busy groups.
 
 mod sync_linger;
 
@@ -24,13 +24,13 @@ use super::database::{Batch, Database, Family};
 use super::entry::{LogEntry, LogId};
 use super::{FatalHook, PanicGuard, StoreError, keys};
 
-/// Bytes in one batch; a single write may be longer.
+/// The size limit of one batch; a single write may exceed it.
 const BATCH_BYTES: usize = 4 << 20;
-/// Writes in one batch.
+/// The maximum number of writes in one batch.
 const BATCH_WRITES: usize = 1024;
 
-/// After so many bytes the logs are to be looked at: what goes from them before the buffer is full that
-/// holds new bodies is not written a second time.
+/// A check of the log sizes is triggered after this many bytes are written. Bodies that are purged
+/// before their write buffer fills up are never written a second time.
 const GROWN_BYTES: usize = 16 << 20;
 
 /// Called on the committer's thread when the write is on stable storage, or has failed.
@@ -43,11 +43,12 @@ pub(crate) enum Write {
     Append(Vec<LogEntry>),
     /// Replaces the vote.
     Vote(proto::Vote),
-    /// Records an entry that this replica must have before it may lead, and with it a vote.
+    /// Records the entry that this replica must have before it may lead, and optionally a vote.
     Floor(LogId, Option<proto::Vote>),
     /// Removes these entries with their bodies. Bodies beyond them may belong to a snapshot.
     Truncate(std::ops::Range<u64>),
-    /// Removes records up to this entry. Bodies stay: the state may need them.
+    /// Purges the log records up to this entry. Their bodies are kept, because the state may need
+    /// them.
     Purge(LogId),
 }
 
@@ -57,7 +58,7 @@ impl Write {
         entries.iter().any(|entry| !entry.bodies().is_empty())
     }
 
-    /// Bytes that it adds to a batch, roughly.
+    /// The approximate number of bytes that this write adds to a batch.
     fn size_bytes(&self) -> usize {
         const SMALL: usize = 64;
         match self {
@@ -78,7 +79,8 @@ enum Order {
     Stop,
 }
 
-/// Hands writes to the thread. What waits is bounded by what the groups have in flight.
+/// A handle for sending writes to the committer thread. The queue is bounded only by what the
+/// groups have in flight.
 #[derive(Clone)]
 pub struct Committer {
     tx: Sender<Order>,
@@ -99,7 +101,7 @@ impl Committer {
     pub(crate) async fn write(&self, group: GroupId, write: Write) -> Result<(), StoreError> {
         let (tx, rx) = tokio::sync::oneshot::channel();
         let done = move |result| {
-            // The one who waited may have gone.
+            // The send fails if the caller has stopped waiting.
             let _ = tx.send(result);
         };
         self.send(group, write, Box::new(done));
@@ -107,7 +109,7 @@ impl Committer {
     }
 }
 
-/// The thread.
+/// The owner of the committer thread, used to stop it.
 pub(crate) struct CommitterThread {
     tx: Sender<Order>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -115,7 +117,7 @@ pub(crate) struct CommitterThread {
 }
 
 impl CommitterThread {
-    /// Starts it.
+    /// Starts the thread.
     pub(crate) fn start(
         database: Arc<Database>,
         fatal: FatalHook,
@@ -138,19 +140,19 @@ impl CommitterThread {
         Ok((Self { tx, thread: Mutex::new(Some(thread)), grown }, committer))
     }
 
-    /// Rings when the logs have become much longer.
+    /// Notified whenever the logs have grown substantially.
     pub(crate) fn grown(&self) -> Arc<Notify> {
         Arc::clone(&self.grown)
     }
 
-    /// Lets it finish what was sent before, and waits. Blocks.
+    /// Stops the thread after its queued writes, and blocks until it has exited.
     pub(crate) fn stop(&self) {
-        // The thread is gone already when nobody receives.
+        // The send fails only if the thread has already exited.
         let _ = self.tx.send(Order::Stop);
         if let Some(thread) = self.thread.lock().take()
             && thread.join().is_err()
         {
-            tracing::error!("The committer thread has panicked.");
+            tracing::error!("the committer thread has panicked");
         }
     }
 }
@@ -251,7 +253,7 @@ mod tests {
     use crate::db::testing::{GROUP, SIZES, entry};
 
     #[tokio::test]
-    async fn it_rings_when_much_has_come() {
+    async fn growth_is_signalled_after_many_bytes_are_written() {
         let dir = TempDir::new().unwrap();
         let database = Arc::new(Database::open(dir.path(), &SIZES).unwrap());
         let fatal = FatalHook::new(|reason| panic!("the store failed: {reason}"));
@@ -267,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_has_room_for_all_that_is_put_into_it() {
+    fn the_size_estimate_of_a_write_covers_its_batch() {
         let dir = TempDir::new().unwrap();
         let database = Database::open(dir.path(), &SIZES).unwrap();
         for count in [0, 1, 3, 64] {
@@ -279,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_failed_write_nothing_is_written_and_the_node_is_told_once() {
+    fn a_failed_write_stops_all_writes_and_is_reported_once() {
         let dir = TempDir::new().unwrap();
         let database = Database::open(dir.path(), &SIZES).unwrap();
         let (tx, rx) = channel();
@@ -297,7 +299,7 @@ mod tests {
         run(&database, &rx, &fatal, |batch| {
             writes += 1;
             match writes {
-                // Each write lets the next one come, so that they are not one batch.
+                // Each write queues the next one, so that they end up in separate batches.
                 1 => {
                     send(2);
                     database.write(batch, true)

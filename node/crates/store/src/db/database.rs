@@ -1,4 +1,4 @@
-//! The database: column families, and typed access to rows.
+//! The RocksDB wrapper: column families, and typed access to rows.
 
 mod blob_gc;
 mod bodies;
@@ -32,13 +32,13 @@ use super::{StoreError, keys};
 /// A column family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Family {
-    /// Votes, positions, epochs.
+    /// Raft metadata: votes, log positions and epochs.
     Meta,
     /// Records of the logs, without bodies.
     Log,
-    /// Bodies, by the log entry that brought them.
+    /// Message bodies, keyed by the log entry that carried them.
     Body,
-    /// A table of the machines.
+    /// A table of the state machines.
     Table(Table),
 }
 
@@ -70,20 +70,21 @@ impl Family {
     }
 }
 
-/// Memory that the database may use.
+/// The memory, disk and file descriptor budgets of the database.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
-    /// Buffer of new bodies; there are up to four. Bodies that are gone before it is full, from the log
-    /// too, are never written a second time.
+    /// The size of a write buffer (memtable) for bodies; there are up to four. Bodies that are
+    /// finished and purged from the log before it fills up are never written a second time.
     pub body_buffer_bytes: usize,
-    /// Buffer of new log records; there are up to two.
+    /// The size of a write buffer (memtable) for log records; there are up to two.
     pub log_buffer_bytes: usize,
-    /// Cache of blocks read.
+    /// The size of the block cache.
     pub cache_bytes: usize,
-    /// Entries of each log that are kept in memory.
+    /// The size of the most recent entries of each log that are kept in memory.
     pub tail_bytes: usize,
-    /// Disk that applied entries of all logs may take, bodies included. They are kept so that a
-    /// member that was away for a while needs no snapshot. While one catches up they may take more.
+    /// The disk space that the applied entries of all logs may use, including their bodies. They
+    /// are kept so that a member that was down briefly needs no snapshot. The limit may be exceeded
+    /// while a member catches up.
     pub log_bytes: u64,
     /// File descriptors that RocksDB may keep open for table and blob files; -1 sets no limit.
     pub max_open_files: i32,
@@ -105,16 +106,18 @@ impl Default for Sizes {
 /// The open database. Every method blocks.
 pub struct Database {
     db: DB,
-    /// For single rows: making options takes longer than many a look-up.
+    /// Reused for point lookups, because creating the options takes longer than many lookups do.
     reading: ReadOptions,
-    /// A buffer of bodies with so many bytes ends at the next purge of the logs. With less, more of it would
-    /// be needed still; with more, it and the next one would be most of a node's memory.
+    /// The body write buffer is flushed at the next log purge once it reaches this size. With a
+    /// lower threshold, more of its bodies would still be live; with a higher one, this buffer and
+    /// the next would take most of a node's memory.
     turn_bytes: u64,
-    /// Do compactions move bodies out of old files?
+    /// Whether blob garbage collection is enabled, so that compactions move bodies out of old
+    /// files.
     collects: Mutex<bool>,
-    /// Who wants to see a state at a certain entry.
+    /// Pending requests to snapshot a state at a given log entry.
     pub(crate) captures: Captures,
-    /// What of the groups' states is not written yet.
+    /// The write-back caches, which hold the groups' applied but unwritten changes.
     pub(crate) recents: Recents,
     /// Bodies that could not be read.
     pub(crate) suspects: Arc<Suspects>,
@@ -128,7 +131,7 @@ pub struct Database {
 }
 
 impl Database {
-    /// Its directory.
+    /// The directory of the database.
     pub(crate) fn dir(&self) -> &Path {
         self.db.path()
     }
@@ -142,13 +145,13 @@ impl Database {
         self.db.cf_handle(family.name()).expect("all families were opened")
     }
 
-    /// One row.
+    /// Reads one row.
     pub(crate) fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let found = self.db.get_cf_opt(self.family(family), key, &self.reading);
         found.map_err(self.failed("reading"))
     }
 
-    /// One row, decoded.
+    /// Reads one row and decodes it as a protobuf message.
     pub(crate) fn message<M: Message + Default>(
         &self,
         family: Family,
@@ -160,7 +163,7 @@ impl Database {
         }
     }
 
-    /// A number kept about a group.
+    /// Reads a numeric metadata value of a group.
     pub(crate) fn number(
         &self,
         group: GroupId,
@@ -199,7 +202,7 @@ impl Database {
         Ok(rows)
     }
 
-    /// Calls `visit` for rows with `from <= key < to` in order, until it says no.
+    /// Calls `visit` for the rows with `from <= key < to` in order, until it returns false.
     pub(crate) fn each(
         &self,
         family: Family,
@@ -250,8 +253,8 @@ impl Database {
         self.db.write_opt(batch.batch, &options).map_err(self.failed("writing"))?;
         if sync {
             let written = self.db.latest_sequence_number();
-            // A write with the option `sync` would hold up all other writers until the disk has
-            // answered, and with them the states that apply what was synced before.
+            // Sync separately: a write with the `sync` option would block all other writers until
+            // the disk responds, including the appliers of entries that are already synced.
             self.db.flush_wal(true).map_err(self.failed("syncing"))?;
             self.watermark.advance(written).map_err(StoreError::file(self.dir()))?;
         }
@@ -263,13 +266,14 @@ impl Database {
         Batch { database: self, batch: WriteBatch::default() }
     }
 
-    /// An empty batch with room for so many bytes, so that it does not have to grow.
+    /// An empty batch with the given capacity, so that it does not have to grow.
     pub(crate) fn batch_of(&self, size_bytes: usize) -> Batch<'_> {
         Batch { database: self, batch: WriteBatch::with_capacity_bytes(size_bytes) }
     }
 
-    /// Writes the whole state of a partition, so that a view of the database has all that is applied.
-    /// Other machines may have files that are to be settled before: that is for the applier.
+    /// Flushes the write-back cache of a partition, so that a database snapshot includes all
+    /// applied entries. Other groups must be flushed by their applier, because their state machines
+    /// may have files to sync first.
     pub(crate) fn write_out(&self, group: GroupId) -> Result<(), StoreError> {
         assert!(group.is_partition(), "the state of {group} is written by its applier alone");
         self.recents.of(group).map_or(Ok(()), |recent| recent.write_out(self))
@@ -280,8 +284,8 @@ impl Database {
         Frozen { database: self, snapshot: self.db.snapshot() }
     }
 
-    /// Bytes of buffers that are not in table files yet. Writing them out takes as much room on
-    /// the disk, until the log that holds them too is removed.
+    /// The size of the memtables that are not yet flushed to table files. Flushing needs that much
+    /// additional disk space until the corresponding WAL is deleted.
     pub(crate) fn unwritten_bytes(&self) -> u64 {
         let size = |family: Family| {
             let property = "rocksdb.cur-size-all-mem-tables";
@@ -290,41 +294,42 @@ impl Database {
         Family::ALL.iter().filter_map(|family| size(*family)).sum()
     }
 
-    /// Is it time for another buffer of bodies?
+    /// Whether the body write buffer is large enough to be flushed.
     pub(crate) fn wants_turn(&self) -> Result<bool, StoreError> {
         Ok(self.of_bodies("rocksdb.cur-size-active-mem-table")? >= self.turn_bytes)
     }
 
-    /// Begins another buffer of bodies. What is needed of the last one is written in the background.
+    /// Switches to a new body write buffer; the live bodies in the old one are flushed in the
+    /// background.
     pub(crate) fn turn(&self) -> Result<(), StoreError> {
         let mut options = FlushOptions::default();
         options.set_wait(false);
         let begun = self.db.flush_cf_opt(self.family(Family::Body), &options);
-        begun.map_err(self.failed("writing a buffer out"))
+        begun.map_err(self.failed("flushing a write buffer"))
     }
 
     fn write_buffers(&self) -> Result<(), StoreError> {
         Family::ALL.into_iter().try_for_each(|family| {
             let flushed = self.db.flush_cf(self.family(family));
-            flushed.map_err(self.failed("writing buffers out"))
+            flushed.map_err(self.failed("flushing the write buffers"))
         })
     }
 
-    /// Gives room on the disk back: writes the buffers out, so that the write-ahead log can go,
-    /// and drops the files of bodies that nobody needs. Bytes that are needed are moved only if the
-    /// last [look](Self::look_at_garbage) has found room for that.
+    /// Reclaims disk space: flushes the write buffers, so that the WAL can be deleted, and drops
+    /// blob files without live bodies. Live bodies are moved only if the last garbage check found
+    /// enough space for that.
     pub(crate) fn reclaim(&self) -> Result<(), StoreError> {
         self.write_buffers()?;
         self.db.compact_range_cf(self.family(Family::Body), None::<&[u8]>, None::<&[u8]>);
         Ok(())
     }
 
-    /// Gives the room on the disk back that removed rows of a group take.
+    /// Reclaims the disk space of a group's deleted rows.
     pub(crate) fn reclaim_group(&self, group: GroupId) -> Result<(), StoreError> {
         let (from, to) = (group.0.to_be_bytes(), keys::group_end(group));
         for family in Family::ALL.into_iter().filter(|family| *family != Family::Meta) {
             let handle = self.family(family);
-            self.db.flush_cf(handle).map_err(self.failed("writing buffers out"))?;
+            self.db.flush_cf(handle).map_err(self.failed("flushing the write buffers"))?;
             self.db.compact_range_cf(handle, Some(from), Some(to));
         }
         Ok(())
@@ -345,7 +350,7 @@ pub(crate) struct Batch<'a> {
 }
 
 impl Batch<'_> {
-    /// Bytes that it adds to the write-ahead log.
+    /// The number of bytes that the batch adds to the write-ahead log.
     pub(crate) fn size_bytes(&self) -> usize {
         self.batch.size_in_bytes()
     }
@@ -387,7 +392,7 @@ impl Batch<'_> {
     }
 }
 
-/// The database as it was at one moment.
+/// A consistent point-in-time view of the database (a RocksDB snapshot).
 pub(crate) struct Frozen<'a> {
     database: &'a Database,
     snapshot: rocksdb::Snapshot<'a>,
@@ -410,7 +415,7 @@ impl Frozen<'_> {
         self.database.unless_damaged(self.snapshot.get_cf(family, keys::body(group, part)))
     }
 
-    /// The suspects of the database.
+    /// The database's registry of possibly damaged bodies.
     pub(crate) fn suspects(&self) -> &Suspects {
         &self.database.suspects
     }

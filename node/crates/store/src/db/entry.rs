@@ -1,4 +1,4 @@
-//! Entries of a log as the store keeps them.
+//! Raft log entries in the store's own representation.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::StoreError;
 pub struct LogId {
     /// Term of the leader that proposed the entry.
     pub term: u64,
-    /// Number of the entry.
+    /// The log index of the entry.
     pub index: u64,
 }
 
@@ -29,31 +29,31 @@ impl From<LogId> for proto::LogId {
     }
 }
 
-/// What an entry carries.
+/// The content of a log entry.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Payload {
-    /// Nothing: a new leader's first entry.
+    /// No content: the first entry of a new leader.
     Blank,
-    /// Something for the machine.
+    /// A proposal for the state machine.
     Normal(Arc<Proposal>),
-    /// The same, with an empty part in place of each body part that is damaged on this node. It can
-    /// be applied, but must not be replicated.
+    /// A proposal with an empty part in place of each body part that is damaged on this node. It
+    /// can be applied, but must not be replicated.
     Incomplete(Arc<Proposal>),
-    /// A change of members.
+    /// A membership change.
     Membership(Arc<proto::Membership>),
 }
 
-/// An entry. Cloning it copies no bytes.
+/// A log entry. Cloning it does not copy its content.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogEntry {
-    /// Where it stands.
+    /// The entry's term and index.
     pub id: LogId,
-    /// What it carries.
+    /// The entry's content.
     pub payload: Payload,
 }
 
 impl LogEntry {
-    /// Bytes that it takes in memory or in a batch: a few more rather than one too few.
+    /// A slight overestimate of the entry's size in memory or in a write batch.
     pub(crate) fn size_bytes(&self) -> usize {
         const OVERHEAD: usize = 128;
         const OF_BODY: usize = 64;
@@ -66,7 +66,7 @@ impl LogEntry {
             }
     }
 
-    /// The parts of bodies that are kept apart from the record.
+    /// The body parts, which are stored separately from the log record.
     pub(crate) fn bodies(&self) -> &[Bytes] {
         match &self.payload {
             Payload::Normal(proposal) | Payload::Incomplete(proposal) => &proposal.bodies,
@@ -74,7 +74,7 @@ impl LogEntry {
         }
     }
 
-    /// The record of the log, without the bytes of bodies.
+    /// Converts the entry to its log record, which has only the sizes and checksums of the bodies.
     pub(crate) fn to_record(&self) -> proto::LogRecord {
         use proto::log_record::{Blank, Normal, Payload as Kind};
         let payload = match &self.payload {
@@ -89,7 +89,8 @@ impl LogEntry {
         proto::LogRecord { term: self.id.term, payload: Some(payload) }
     }
 
-    /// Joins a record with the bytes of its bodies, which `body` reads by number and checks.
+    /// Rebuilds an entry from its log record; `body` reads and verifies each body part by its
+    /// number.
     pub(crate) fn from_record(
         index: u64,
         record: proto::LogRecord,

@@ -1,9 +1,9 @@
-//! Checks of the store's files that RocksDB does not make.
+//! Integrity checks of the store's files that RocksDB does not make itself.
 //!
-//! RocksDB cannot tell a torn tail of its write-ahead log (WAL) from damage: it stops at the first
-//! record that it cannot read, and drops the rest. The [`watermark`] says how far the WAL and the
-//! manifest were on stable storage, so anything unreadable before that point is damage. The checks
-//! run before RocksDB opens the store, because opening it deletes the WAL.
+//! RocksDB cannot distinguish a torn tail of its write-ahead log (WAL) from damage: it stops at the
+//! first record that it cannot read, and drops the rest. The [`watermark`] says how far the WAL and
+//! the manifest were on stable storage, so anything unreadable before that point is damage. The
+//! checks run before RocksDB opens the store, because opening it deletes the WAL.
 
 pub(crate) mod blob;
 pub(crate) mod finding;
@@ -94,7 +94,7 @@ pub(crate) fn check_manifest(dir: &Path, mark: Option<&Mark>) -> io::Result<Opti
     }
 }
 
-/// The length of the part of a file in the WAL format that comes before its first flaw.
+/// The length of the readable prefix of a file in the WAL format, up to its first corrupt record.
 fn readable_bytes(path: &Path) -> io::Result<u64> {
     let (mut readable, mut is_flawed) = (0, false);
     wal::read(File::open(path)?, |item| match item {
@@ -104,7 +104,7 @@ fn readable_bytes(path: &Path) -> io::Result<u64> {
     Ok(readable)
 }
 
-/// The first unreadable place in the WAL files.
+/// The first unreadable position in the WAL files.
 struct Flaw {
     finding: Finding,
     /// The sequence number of the last write before it in the same file.
@@ -141,7 +141,7 @@ pub(crate) fn check_logs(dir: &Path, mark: Option<&Mark>, is_current: bool) -> i
     })
 }
 
-/// The highest sequence number in the WAL files, and their first flaw.
+/// Returns the highest sequence number in the WAL files, and their first unreadable position.
 fn read_logs(dir: &Path) -> io::Result<(u64, Option<Flaw>)> {
     let (mut last, mut flaw) = (0, None::<Flaw>);
     for (_, path) in numbered(dir, "log")? {

@@ -1,12 +1,12 @@
-//! Keys of the database. Integers are big-endian, so that keys sort like their numbers.
+//! The key layout of the database. Integers are big-endian, so that keys sort numerically.
 //!
-//! Every key begins with the group. Keys of a group's state go on with the epoch, a number that
-//! grows whenever a snapshot replaces the whole state. Logs and bodies have no epoch.
+//! Every key begins with the group id. Keys of a group's state continue with the epoch, a number
+//! that is incremented whenever a snapshot replaces the whole state. Logs and bodies have no epoch.
 
 use convoy_base::id::GroupId;
 use convoy_state::machine::BodyPart;
 
-/// Group and epoch, before every key of a machine.
+/// The prefix of all state machine keys: group id and epoch.
 pub(crate) fn state(group: GroupId, epoch: u16) -> [u8; 6] {
     let mut key = [0; 6];
     key[..4].copy_from_slice(&group.0.to_be_bytes());
@@ -19,7 +19,8 @@ pub(crate) fn state_end(group: GroupId, epoch: u16) -> Vec<u8> {
     after_prefix(&state(group, epoch))
 }
 
-/// The first key that does not begin with `prefix`, which is not all ones.
+/// The first key after all keys that begin with `prefix`, which must not consist only of `0xff`
+/// bytes.
 pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut key = prefix.to_vec();
     while let Some(last) = key.pop() {
@@ -31,7 +32,7 @@ pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     key
 }
 
-/// A record of the log.
+/// The key of a log record.
 pub(crate) fn log(group: GroupId, index: u64) -> [u8; 12] {
     let mut key = [0; 12];
     key[..4].copy_from_slice(&group.0.to_be_bytes());
@@ -39,12 +40,12 @@ pub(crate) fn log(group: GroupId, index: u64) -> [u8; 12] {
     key
 }
 
-/// The index in a key of the log.
+/// Extracts the index from a log key.
 pub(crate) fn log_index(key: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(key.get(4..12)?.try_into().ok()?))
 }
 
-/// A part of a body.
+/// The key of a body part.
 pub(crate) fn body(group: GroupId, part: BodyPart) -> [u8; 14] {
     let mut key = [0; 14];
     key[..4].copy_from_slice(&group.0.to_be_bytes());
@@ -53,7 +54,8 @@ pub(crate) fn body(group: GroupId, part: BodyPart) -> [u8; 14] {
     key
 }
 
-/// The group under which bodies of an incoming snapshot wait while the log uses their keys.
+/// The pseudo-group under which bodies of an incoming snapshot are staged while the log uses their
+/// final keys.
 pub(crate) const fn staging_group(group: GroupId) -> GroupId {
     GroupId(group.0 | 1 << 31)
 }
@@ -63,10 +65,10 @@ pub(crate) fn group_end(group: GroupId) -> [u8; 4] {
     (group.0 + 1).to_be_bytes()
 }
 
-/// What is kept about a group beside its log and state.
+/// The kinds of metadata stored for a group, in addition to its log and state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Meta {
-    /// The vote.
+    /// The Raft vote.
     Vote,
     /// The last entry removed from the front of the log.
     Purged,
@@ -76,13 +78,13 @@ pub(crate) enum Meta {
     Swept,
     /// The epoch that a snapshot is being written to.
     Staging,
-    /// What the state was applied to, by epoch.
+    /// The position up to which the state of the given epoch is applied.
     Applied(u16),
     /// The last entry of a replica that was removed.
     Left,
 }
 
-/// A row about a group.
+/// The key of a group's metadata row.
 pub(crate) fn meta(group: GroupId, kind: Meta) -> Vec<u8> {
     let mut key = group.0.to_be_bytes().to_vec();
     match kind {
@@ -100,10 +102,10 @@ pub(crate) fn meta(group: GroupId, kind: Meta) -> Vec<u8> {
     key
 }
 
-/// The row that says what the database was made with.
+/// The key of the row that records the database's node id, number of partitions and layout.
 pub(crate) const IDENTITY: &[u8] = b"identity";
 
-/// The row that says when the store was last stopped cleanly.
+/// The key of the row that records when the store was last stopped cleanly.
 pub(crate) const STOPPED_AT: &[u8] = b"stopped";
 
 #[cfg(test)]
@@ -119,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_sort_like_their_numbers() {
+    fn keys_sort_numerically() {
         let group = GroupId(3);
         assert!(log(group, 255) < log(group, 256));
         assert!(log(group, u64::MAX).as_slice() < group_end(group).as_slice());

@@ -1,8 +1,8 @@
-//! The log of one group: its end in memory, the rest in the database.
+//! The Raft log of one group: its tail is cached in memory, and the rest is read from the database.
 //!
-//! An entry can be read as soon as it is appended. It leaves memory only when it is on stable
-//! storage and applied, and more than the tail's share of bytes is there; when the state lags far
-//! behind, also before it is applied.
+//! An entry can be read as soon as it is appended. It is evicted from memory only when it is on
+//! stable storage and applied, and the tail exceeds its size limit. If the state machine lags far
+//! behind, entries are evicted before they are applied.
 
 mod disk;
 mod recovery;
@@ -26,15 +26,16 @@ use super::log_size::Weight;
 use super::reader::Reader;
 use super::{StoreError, keys};
 
-/// A state that waits, perhaps for room on a disk, does not keep more than so many shares of the log
-/// in memory.
+/// If the state machine lags, perhaps for lack of disk space, the tail may grow to this multiple of
+/// its size limit.
 const SHARES_MAX: usize = 4;
-/// Bytes of entries that everybody has, before they are removed. While they are young they are in
-/// buffers only, and need not be written a second time.
+/// The log size at which entries that all members have are purged. Purging early pays off, because
+/// recent entries are still only in write buffers and need not be written a second time.
 const WORTH_BYTES: u64 = 1 << 20;
-/// A log may take so many times its share of the disk while a member that answers lacks entries of it.
+/// A log may use this multiple of its disk share while a responsive member is catching up.
 const CATCH_UP_SHARES: u64 = 8;
-/// Looks at a log that is changing, until memory and database agree.
+/// The maximum number of attempts to get a consistent read of memory and database while the log is
+/// changing.
 const READ_TRIES: usize = 8;
 
 /// Where a log begins and ends.
@@ -46,17 +47,18 @@ pub(crate) struct Extent {
     pub last: Option<LogId>,
 }
 
-/// The log. Written by one task at a time, read by many.
+/// The log of one group. It is written by one task at a time and read by many.
 pub struct GroupLog {
     group: GroupId,
     committer: Committer,
     reader: Reader,
     tail: Arc<Mutex<Tail>>,
-    /// Rings when `durable` grows, and when it never will again.
+    /// Notified when `durable` advances or a write fails.
     synced: Arc<Notify>,
-    /// Entries up to this one are kept for no replica.
+    /// The index up to which entries are no longer retained for any replica.
     given_up: watch::Sender<u64>,
-    /// Held by a truncation, and shared by repairs of bodies, which must not outlive their entries.
+    /// Held exclusively by a truncation and shared by body repairs, so that a repair never writes a
+    /// body for a truncated entry.
     truncating: tokio::sync::RwLock<()>,
 }
 
@@ -65,22 +67,22 @@ struct Tail {
     extent: Extent,
     /// Index of the first entry; beyond the last one when the log is empty.
     first: u64,
-    /// Records up to this entry are gone from the database too.
+    /// The index up to which records have also been deleted from the database.
     removed: u64,
     vote: Option<proto::Vote>,
-    /// The last entries, without a hole, up to `extent.last`.
+    /// The most recent entries, contiguous up to `extent.last`.
     entries: VecDeque<LogEntry>,
     bytes: usize,
     limit_bytes: usize,
     /// Entries up to here are on stable storage.
     durable: u64,
-    /// A write failed: nothing more gets durable.
+    /// Whether a write has failed, after which no more entries become durable.
     failed: bool,
     /// Entries up to here are applied.
     applied: u64,
     /// All members have the entries up to here.
     everywhere: u64,
-    /// The first entry that a member lacks of those that answer, where this node leads them.
+    /// On the leader: the first index that any responsive member lacks.
     lacking: Option<u64>,
     weight: Weight,
     /// The last entry that an earlier replica on this node may have acknowledged.
@@ -94,7 +96,7 @@ struct Tail {
 }
 
 impl GroupLog {
-    /// Reads where the log stands. Blocks.
+    /// Opens the log, reading its extent and vote from the database. This function blocks.
     pub(crate) fn open(
         group: GroupId,
         database: &Database,
@@ -156,19 +158,21 @@ impl GroupLog {
         self.tail.lock().vote
     }
 
-    /// The last entry of an earlier replica, which was removed from here. Others have counted on it:
-    /// who has less than that gets no vote from this node.
+    /// The last entry that an earlier, removed replica on this node may have acknowledged. Other
+    /// members may have relied on it, so this node votes for no candidate whose log ends before it.
     pub(crate) fn left(&self) -> Option<LogId> {
         self.tail.lock().left
     }
 
-    /// Is there as much as there ever was? Else this node must not lead.
+    /// Whether the log contains everything that this node ever acknowledged. If not, the node must
+    /// not lead.
     pub(crate) fn is_whole(&self) -> bool {
         let tail = self.tail.lock();
         !tail.is_rejoining && tail.left <= tail.extent.last
     }
 
-    /// Forgets all but the vote: log and bodies were removed from the database, and nobody writes.
+    /// Resets the in-memory state except for the vote. The log and bodies must already be deleted
+    /// from the database, with no write in flight.
     pub(crate) fn clear(&self, left: Option<LogId>) {
         let mut tail = self.tail.lock();
         let Tail { vote, limit_bytes, changes, .. } = *tail;
@@ -182,7 +186,7 @@ impl GroupLog {
         Ok(())
     }
 
-    /// Waits until all that was appended before is on stable storage.
+    /// Waits until all previously appended entries are on stable storage.
     pub(crate) async fn settled(&self) -> Result<(), StoreError> {
         self.committer.write(self.group, Write::Append(Vec::new())).await
     }
@@ -207,12 +211,12 @@ impl GroupLog {
         Ok(())
     }
 
-    /// Waits until this entry, and those before it, are on stable storage. What is not in the log is
-    /// not waited for.
+    /// Waits until the entries up to `index` are on stable storage. It does not wait for entries
+    /// beyond the end of the log.
     pub(crate) async fn stored(&self, index: u64) -> Result<(), StoreError> {
         loop {
             let mut rings = pin!(self.synced.notified());
-            // What rings after the look must not be missed.
+            // Register before checking, so that no notification after the check is missed.
             rings.as_mut().enable();
             {
                 let tail = self.tail.lock();
@@ -248,35 +252,36 @@ impl GroupLog {
         Ok(())
     }
 
-    /// Up to which entry the records are gone for good. Bodies go after them and never before: a
-    /// start does not read a record whose body is missing.
+    /// The index up to which log records are durably deleted. Bodies must be deleted after their
+    /// records, so that a restart never reads a record whose body is missing.
     pub(crate) fn removed(&self) -> u64 {
         self.tail.lock().removed
     }
 
-    /// Up to which entry nobody needs the log: all members have it, or the rest takes `limit_bytes`
-    /// already. `None` when that would not be worth a purge, or when nothing of it is applied.
+    /// The index up to which the log can be purged: all members have those entries, or the rest
+    /// already takes `limit_bytes`. `None` if a purge is not worthwhile, or none of those entries
+    /// is applied.
     pub(crate) fn dispensable(&self, limit_bytes: u64) -> Option<u64> {
         self.tail.lock().dispensable(limit_bytes)
     }
 
-    /// Up to which entry all members have the log, as far as is known here.
+    /// The index up to which all members have the log, as far as this node knows.
     pub(crate) fn everywhere(&self) -> u64 {
         self.tail.lock().everywhere
     }
 
-    /// Says that all members have the entries up to this one.
+    /// Records that all members have the entries up to `index`.
     pub(crate) fn set_everywhere(&self, index: u64) {
         let mut tail = self.tail.lock();
         tail.everywhere = tail.everywhere.max(index);
     }
 
-    /// Says which entry is the first that a member lacks of those that answer.
+    /// Records the first index that any responsive member lacks.
     pub(crate) fn set_lacking(&self, first: Option<u64>) {
         self.tail.lock().lacking = first;
     }
 
-    /// Says that the entries up to this one go, whoever lacks them.
+    /// Releases the entries up to `upto` for purging, even if a replica lacks them.
     pub(crate) fn give_up(&self, upto: u64) {
         self.given_up.send_if_modified(|known| {
             let is_more = upto > *known;
@@ -285,20 +290,20 @@ impl GroupLog {
         });
     }
 
-    /// Up to which entry the log is kept for no replica.
+    /// Watches the index up to which the log is no longer retained for any replica.
     pub(crate) fn given_up(&self) -> watch::Receiver<u64> {
         self.given_up.subscribe()
     }
 
-    /// Says how far the state is applied, so that the entries before may leave memory.
+    /// Records the applied index, so that entries up to it can be evicted from memory.
     pub(crate) fn set_applied(&self, index: u64) {
         let mut tail = self.tail.lock();
         tail.applied = tail.applied.max(index);
         tail.evict();
     }
 
-    /// All entries of `range` that the log has; with a byte limit only the first of them, but at
-    /// least one.
+    /// Reads the entries of `range` that the log has. With a byte limit it may return only a
+    /// prefix, but at least one entry.
     pub(crate) async fn read(
         &self,
         range: Range<u64>,
@@ -319,7 +324,7 @@ impl GroupLog {
             if found.last().is_some_and(|last| last.id.index + 1 == expected) {
                 return Ok(join(found, size, in_memory, limit));
             }
-            // The log was purged or truncated between the two looks.
+            // The log was purged or truncated between the two reads; try again.
         }
         Err(StoreError::Damaged(format!("the log of {} has a hole in {range:?}", self.group)))
     }
@@ -343,7 +348,7 @@ fn join(
 }
 
 impl Tail {
-    /// Index of the last entry, if there are any in `entries`.
+    /// Appends entries to the tail and returns the index of the last one, if there are any.
     fn push(&mut self, entries: &[LogEntry]) -> Result<Option<u64>, StoreError> {
         for entry in entries {
             if let Some(last) = self.extent.last
@@ -420,9 +425,9 @@ impl Tail {
         (upto >= self.first).then_some(upto)
     }
 
-    /// Up to which entry the log is too long. What a member lacks that answers is kept for longer: while
-    /// a snapshot is on its way to it the log goes on, and without what came since then it would need
-    /// another one, again and again.
+    /// The index up to which the log exceeds its size limit. Entries that a responsive member lacks
+    /// are kept longer: the log keeps growing while a snapshot is sent, and without those entries
+    /// the member would need one snapshot after another.
     fn beyond(&self, limit_bytes: u64) -> Option<u64> {
         let upto = self.weight.beyond(limit_bytes)?;
         let Some(lacking) = self.lacking else { return Some(upto) };
@@ -430,7 +435,8 @@ impl Tail {
         lacking.checked_sub(1).map(|last| last.min(upto)).max(most)
     }
 
-    /// What of `range` must be read from the database, and what comes after it from memory.
+    /// Splits a read into the range that must come from the database and the following entries from
+    /// memory.
     fn read(&self, range: Range<u64>, limit_bytes: usize) -> (Range<u64>, Vec<LogEntry>) {
         let end = self.extent.last.map_or(0, |l| l.index + 1);
         let (start, end) = (range.start.max(self.first), range.end.min(end));
@@ -458,7 +464,7 @@ mod tests {
     use crate::db::testing::entry;
 
     #[test]
-    fn a_state_that_lags_does_not_keep_the_log_in_memory() {
+    fn a_lagging_state_machine_does_not_keep_the_log_in_memory() {
         let one = entry(1, 1, "", &["0123456789"]).size_bytes();
         let mut tail = Tail { limit_bytes: 2 * one, ..Tail::default() };
         let first = |tail: &Tail| tail.entries.front().map(|e| e.id.index);
@@ -475,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn who_catches_up_finds_what_came_while_it_got_a_snapshot() {
+    fn entries_appended_during_a_snapshot_are_retained_for_the_replica() {
         let one = entry(1, 1, "", &[]).size_bytes() as u64;
         let mut tail = Tail { applied: 1600, ..Tail::default() };
         for index in 1..=1600 {
@@ -485,7 +491,7 @@ mod tests {
             (100, None, Some(1504)),
             (100, Some(1590), Some(1504)),
             (100, Some(1201), Some(1200)),
-            // It has nothing yet, and there is an end to what is kept for it.
+            // The replica has nothing yet, and the amount retained for it is bounded.
             (100, Some(0), Some(800)),
             (300, Some(0), None),
             // The disk is full.

@@ -1,4 +1,4 @@
-//! How many bytes the entries of a log take on disk, roughly.
+//! Log size tracking: estimates how much disk space the entries of a log use.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -9,15 +9,16 @@ use convoy_proto::storage as proto;
 use super::database::{Database, Family, decode};
 use super::{StoreError, keys};
 
-/// Entries between two marks.
+/// The number of entries between two marks.
 const STEP: u64 = 16;
-/// Records that are looked at to estimate the log that a start finds.
+/// The number of records sampled at startup to estimate the size of the existing log.
 const SAMPLES: u64 = 64;
 
-/// Bytes of the log: a mark now and then, so that it stays small.
+/// The size of a log, stored as a running total at every few entries to keep it small.
 #[derive(Default)]
 pub(super) struct Weight {
-    /// Entries before `index` take `bytes`, counted from some entry long ago.
+    /// Each mark holds the total size of the entries before its `index`, counted from an arbitrary
+    /// origin.
     marks: VecDeque<Mark>,
     bytes: u64,
 }
@@ -28,7 +29,7 @@ struct Mark {
 }
 
 impl Weight {
-    /// Estimates the entries of `range` by samples. Blocks.
+    /// Estimates the size of the entries of `range` by sampling. This function blocks.
     pub(super) fn estimate(
         group: GroupId,
         database: &Database,
@@ -53,7 +54,7 @@ impl Weight {
 
     /// Counts an entry.
     pub(super) fn add(&mut self, index: u64, bytes: u64) {
-        // After a truncation the same indexes come again.
+        // After a truncation the same indexes are appended again.
         while self.marks.back().is_some_and(|mark| mark.index > index) {
             self.marks.pop_back();
         }
@@ -70,13 +71,13 @@ impl Weight {
         }
     }
 
-    /// Bytes of all entries.
+    /// The total size of all entries.
     pub(super) fn total(&self) -> u64 {
         self.marks.front().map_or(0, |mark| self.bytes - mark.bytes)
     }
 
-    /// The last entry to purge, so that the rest takes about `limit_bytes`; `None` when all of it
-    /// does.
+    /// The last entry to purge so that about `limit_bytes` remain; `None` if the log is already
+    /// within the limit.
     pub(super) fn beyond(&self, limit_bytes: u64) -> Option<u64> {
         let kept = |mark: &Mark| self.bytes - mark.bytes;
         if self.marks.front().is_none_or(|mark| kept(mark) <= limit_bytes) {
@@ -112,7 +113,7 @@ mod tests {
         check(&weight, 10 * 10 * STEP, None);
         check(&weight, 9 * 10 * STEP, Some(STEP));
         check(&weight, 5 * 10 * STEP, Some(5 * STEP));
-        // The last mark is never passed.
+        // The entries after the last mark are never purged.
         check(&weight, 0, Some(9 * STEP));
         weight.purge(5 * STEP);
         check(&weight, 5 * 10 * STEP, None);

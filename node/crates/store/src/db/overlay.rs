@@ -1,6 +1,6 @@
-//! Changes of entries that are being applied, over the state as it was before them.
+//! An overlay of the changes made by the entries being applied, on top of the previous state.
 //!
-//! Reads see the changes, and below them those that are not in the database yet.
+//! A read checks these changes first, then the write-back cache, then the database.
 
 use std::sync::Arc;
 
@@ -25,17 +25,17 @@ impl From<StoreError> for MachineError {
     }
 }
 
-/// The changes of one group. Keys of rows are the machine's, without the prefix.
+/// A read-write view of one group's state. Keys do not include the group and epoch prefix.
 pub(crate) struct Overlay<'a> {
     database: &'a Database,
-    /// Of the same epoch; none when the group is not open.
+    /// The write-back cache of the same epoch; `None` if the group is not open.
     recent: Option<Arc<Recent>>,
     prefix: [u8; 6],
     changes: StateChanges,
 }
 
 impl<'a> Overlay<'a> {
-    /// No changes over the state of `group` in `epoch`.
+    /// Creates an empty overlay on the state of `group` in `epoch`.
     pub(crate) fn new(database: &'a Database, group: GroupId, epoch: u16) -> Self {
         let recent = database.recents.of(group).filter(|recent| recent.epoch() == epoch);
         let prefix = keys::state(group, epoch);
@@ -46,14 +46,14 @@ impl<'a> Overlay<'a> {
         [self.prefix.as_slice(), key].concat()
     }
 
-    /// Writes the changes, not synced. For a database on which no applier runs.
+    /// Writes the changes without syncing. Only for a database on which no applier runs.
     pub(crate) fn write(self) -> Result<(), StoreError> {
         let mut batch = self.database.batch();
         self.changes.write_to(self.prefix, &mut batch);
         self.database.write(batch, false)
     }
 
-    /// Gives the changes.
+    /// Consumes the overlay and returns its changes.
     pub(super) fn into_changes(self) -> StateChanges {
         self.changes
     }
@@ -70,7 +70,7 @@ impl View for Overlay<'_> {
         {
             return Ok(owned(now));
         }
-        // What moved to the database since then is found there.
+        // A row that was flushed from the cache in the meantime is found in the database.
         Ok(self.database.get(Family::Table(table), &self.full(key))?)
     }
 
@@ -95,7 +95,8 @@ impl View for Overlay<'_> {
         if from >= to {
             return Ok(Vec::new());
         }
-        // Held all the time, so that no row is seen here and there, or nowhere.
+        // Hold the lock for the whole scan, so that a concurrent flush cannot make a row appear
+        // twice or not at all.
         let recent = self.recent.as_ref().map(|recent| recent.read());
         let recent = recent.as_ref().map(|recent| recent.of(table));
         let written = |visit: &mut Visit<'_>| {
@@ -145,11 +146,11 @@ impl Changes for Overlay<'_> {
     }
 }
 
-/// The state of a group in a frozen database.
+/// A read-only view of a group's state in a database snapshot.
 pub(crate) struct FrozenView<'a> {
-    /// The database at one moment.
+    /// The database snapshot.
     pub frozen: &'a Frozen<'a>,
-    /// Group and epoch.
+    /// The key prefix: group id and epoch.
     pub prefix: [u8; 6],
 }
 

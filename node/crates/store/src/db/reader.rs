@@ -1,4 +1,4 @@
-//! A few threads that read the database for everybody else.
+//! A small thread pool that runs blocking database reads for asynchronous callers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use super::StoreError;
 use super::database::Database;
 
-/// Reads that may wait at a time; more wait outside, without memory of the database's.
+/// The maximum number of reads queued in the pool; further callers wait for a permit.
 const WAITING: usize = 1024;
 
 type Job = Box<dyn FnOnce(&Arc<Database>) + Send>;
@@ -27,11 +27,11 @@ struct Shared {
     permits: Semaphore,
 }
 
-/// The pool.
+/// A handle to the reader pool.
 #[derive(Clone)]
 pub struct Reader(Arc<Shared>);
 
-/// Its threads.
+/// The owner of the pool's threads, used to stop them.
 pub(crate) struct ReaderThreads {
     reader: Reader,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -72,7 +72,7 @@ impl Reader {
         let _permit = self.0.permits.acquire().await.map_err(|_| StoreError::Closed)?;
         let (tx, rx) = tokio::sync::oneshot::channel();
         let job: Job = Box::new(move |database| {
-            // The one who asked may have gone.
+            // The send fails if the caller has stopped waiting.
             let _ = tx.send(read(database));
         });
         {
@@ -88,7 +88,8 @@ impl Reader {
 }
 
 impl ReaderThreads {
-    /// Lets the threads finish what they do, drops what waits, and joins them. Blocks.
+    /// Drops the queued reads, and blocks until the threads have finished their current ones and
+    /// exited.
     pub(crate) fn stop(&self) {
         let shared = &self.reader.0;
         {
@@ -99,7 +100,7 @@ impl ReaderThreads {
         shared.arrived.notify_all();
         for thread in self.threads.lock().drain(..) {
             if thread.join().is_err() {
-                tracing::error!("A reader thread has panicked.");
+                tracing::error!("a reader thread has panicked");
             }
         }
     }

@@ -1,10 +1,10 @@
-//! Snapshots of a group: the state of live messages, their bodies and the files that the group's
-//! machine keeps, as a stream of chunks.
+//! Raft snapshots of a group: its state, the bodies of open messages and the state machine's own
+//! files, as a stream of chunks.
 //!
-//! A snapshot is nothing but a moment of the database: taking one writes nothing and copies
-//! nothing. A thread holds it and reads chunks when it is asked. The receiver writes them beside
-//! its state ([`super::staging`]). A machine's files are
-//! held after the state and installed before it: they may be ahead of it and are never behind.
+//! A snapshot is just a point-in-time view of the database, so taking one writes and copies
+//! nothing. A thread holds the view and reads chunks on demand; the receiver stages them alongside
+//! its state. The state machine's files are captured after the state and installed before it, so
+//! they may be ahead of it but never behind.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,29 +21,29 @@ use super::database::{Database, Family, Frozen, decode};
 use super::overlay::FrozenView;
 use super::{StoreError, keys};
 
-/// Bytes in a chunk; a single row may be longer.
+/// The size limit of a chunk; a single row may exceed it.
 const CHUNK_BYTES: usize = 1 << 20;
-/// Rows in a chunk.
+/// The maximum number of rows in a chunk.
 const CHUNK_ROWS: usize = 4096;
 /// Log entries whose bodies are listed at a time.
 const BODY_STEP: u64 = 4096;
 
-/// What a snapshot consists of. Keys are without group and epoch.
+/// One chunk of a snapshot. Keys do not include the group and epoch prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Chunk {
     /// Rows of a table.
     Rows(Table, Vec<Row>),
     /// Parts of bodies.
     Bodies(Vec<(BodyPart, Vec<u8>)>),
-    /// A run of one of the machine's own files.
+    /// A byte range of one of the state machine's own files.
     File(FilePart),
 }
 
 type ChunkResult = Result<Chunk, StoreError>;
 
-/// A snapshot on its way out. Dropping it lets the moment go.
+/// An outgoing snapshot. Dropping it releases the database view.
 pub struct SnapshotSource {
-    /// What the state was applied to at that moment.
+    /// The applied position of the state in the snapshot.
     pub applied: proto::Applied,
     chunks: Receiver<ChunkResult>,
     go: SyncSender<()>,
@@ -52,7 +52,7 @@ pub struct SnapshotSource {
 }
 
 impl SnapshotSource {
-    /// Takes a snapshot of what is written. Blocks shortly.
+    /// Takes a snapshot of the written state. This function blocks briefly.
     pub(crate) fn take(
         database: &Arc<Database>,
         group: GroupId,
@@ -92,9 +92,9 @@ impl SnapshotSource {
         Ok(Self { applied: applied.unwrap_or_default(), chunks, go, complete })
     }
 
-    /// The next chunk; `None` after the last. Blocks.
+    /// Returns the next chunk; `None` after the last. This function blocks.
     pub(crate) fn next_chunk(&self) -> Option<ChunkResult> {
-        // Full when the thread was told before.
+        // Start the thread's reading. The channel is full if it was started before.
         let _ = self.go.try_send(());
         match self.chunks.recv() {
             Ok(chunk) => Some(chunk),
@@ -106,7 +106,7 @@ impl SnapshotSource {
 }
 
 enum Stop {
-    /// Nobody wants the snapshot any more.
+    /// The `SnapshotSource` was dropped.
     Dropped,
     Failed(StoreError),
 }
@@ -117,10 +117,10 @@ impl From<StoreError> for Stop {
     }
 }
 
-/// What the state was applied to, and the files that go with it.
+/// The applied position of a snapshot, and the files that belong to it.
 type Moment = (Option<proto::Applied>, Option<Box<dyn HeldFiles>>);
 
-/// Reads what the state was applied to, and then takes hold of the machine's files.
+/// Reads the applied position, and then captures the state machine's files.
 fn hold(
     frozen: &Frozen<'_>,
     group: GroupId,

@@ -1,9 +1,11 @@
-//! An incoming snapshot, written beside the current state so that installing it is one small write.
+//! Snapshot staging: an incoming snapshot is written alongside the current state, so that
+//! installing it takes one small write.
 //!
-//! Rows go under the next epoch of keys. Bodies have no epoch: their key is the index of their entry.
-//! Up to the applied index both nodes have the same bodies, and beyond the end of the local log no key
-//! is in use, so these bodies go to their final keys. In between, the local log may hold entries that
-//! were never committed: these bodies wait under other keys, and move when the snapshot is installed.
+//! Rows are written under the next epoch. Bodies have no epoch: their key is the index of their
+//! entry. Up to the applied index both nodes have the same bodies, and beyond the end of the local
+//! log no key is in use, so those bodies go to their final keys. In between, the local log may hold
+//! entries that were never committed; those bodies are staged under other keys and moved when the
+//! snapshot is installed.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -39,16 +41,16 @@ impl Drop for StagingGuard {
     }
 }
 
-/// A snapshot on its way in, under the next epoch. Methods block.
+/// An incoming snapshot, staged under the next epoch. Its methods block.
 pub struct Staged {
     group: GroupId,
     epoch: u16,
-    /// The newest format in it.
+    /// The newest format in the snapshot.
     format: u32,
     log: Arc<GroupLog>,
     /// The count of the log's changes when the snapshot began.
     log_changes: u64,
-    /// The indexes at which the log may hold other bodies than the snapshot.
+    /// The indexes at which the log's bodies may differ from the snapshot's.
     contested: RangeInclusive<u64>,
     /// Dropped before the guard: the next snapshot writes to the same place.
     files: Option<Mutex<Box<dyn ReceivedFiles>>>,
@@ -56,7 +58,7 @@ pub struct Staged {
 }
 
 impl Staged {
-    /// Begins with an empty next epoch. Refused while another snapshot is on its way in.
+    /// Starts staging into an empty next epoch. Refused while another snapshot is being staged.
     pub(crate) fn begin(
         database: &Database,
         group: GroupId,
@@ -125,8 +127,9 @@ impl Staged {
         self.complete()
     }
 
-    /// All chunks are written. An error when the machine's files are not all there: to be called
-    /// before the snapshot is handed on, while it can still be refused. Blocks.
+    /// Completes staging after the last chunk; fails if the state machine's files are incomplete.
+    /// Call it before passing the snapshot to Raft, while it can still be refused. This function
+    /// blocks.
     pub(crate) fn complete(&self) -> Result<(), StoreError> {
         if self.log.footprint().1 != self.log_changes {
             // The new entries may have overwritten bodies of the snapshot.
@@ -136,7 +139,8 @@ impl Staged {
         self.files.as_ref().map_or(Ok(()), |files| files.lock().complete().map_err(of_files))
     }
 
-    /// Makes the staged epoch the state: one synced write. Gives the epoch and what is noted of it.
+    /// Makes the staged epoch the current state in one synced write. Returns the epoch and its
+    /// applied position.
     pub(crate) fn install(
         self,
         database: &Database,
@@ -160,7 +164,7 @@ impl Staged {
     }
 }
 
-/// Removes what a snapshot that was not finished left behind. Called at start.
+/// Removes the leftovers of an unfinished snapshot. Called at startup.
 pub(crate) fn remove_unfinished(database: &Database, group: GroupId) -> Result<(), StoreError> {
     let Some(epoch) = database.number(group, keys::Meta::Staging)? else { return Ok(()) };
     let epoch = u16::try_from(epoch)
@@ -178,8 +182,8 @@ fn delete_waiting_bodies(batch: &mut Batch<'_>, group: GroupId) {
     batch.delete_range(Family::Body, &waiting.0.to_be_bytes(), &keys::group_end(waiting));
 }
 
-/// Moves the waiting bodies to their final keys. The log records up to `upto` go in the same write,
-/// because their checksums may be those of other bodies.
+/// Moves the staged bodies to their final keys. The log records up to `upto` are deleted in the
+/// same write, because their checksums may belong to different bodies.
 fn move_waiting_bodies(
     database: &Database,
     batch: &mut Batch<'_>,

@@ -1,8 +1,9 @@
-//! Bodies that could not be read, and the blob files that are under repair.
+//! A registry of suspect bodies (those that could not be read), and of the blob files that are
+//! under repair.
 //!
 //! Any reader may add a suspect. The repair task confirms it first, because a body is also absent
 //! when its message has just been finished. A body that no replica has any more is replaced by an
-//! empty value, its tombstone, which travels in log entries and snapshots like a body.
+//! empty value, its tombstone, which is replicated in log entries and snapshots like a body.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -12,27 +13,27 @@ use convoy_state::machine::BodyPart;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-/// The most suspects that are kept. Others are added again when they are read the next time.
+/// The maximum number of suspects. Any beyond that are added when they are next read.
 const MAX_SUSPECTS: usize = 65_536;
 
 /// A part of a body in a group.
 pub(crate) type Place = (GroupId, BodyPart);
 
-/// What is known of a suspect.
+/// What is known about a suspect body part.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Suspect {
-    /// The size that its message states.
+    /// The expected size according to its message.
     pub size_bytes: Option<u64>,
     /// The blob file in which it is damaged, once that is known.
     pub file: Option<PathBuf>,
 }
 
-/// The suspects of a store.
+/// The suspect bodies and damaged blob files of a store.
 #[derive(Default)]
 pub(crate) struct Suspects {
     parts: Mutex<BTreeMap<Place, Suspect>>,
     files: Mutex<BTreeSet<PathBuf>>,
-    /// Held while the frames of blob files are restored.
+    /// Held while the headers and footers of blob files are restored.
     pub(super) restoring: Mutex<()>,
     /// Notified when a part is added.
     pub(crate) part_added: Notify,

@@ -27,7 +27,7 @@ pub const SIZES: Sizes = Sizes {
     max_open_files: -1,
 };
 
-/// The threads of a store; they end when it is dropped.
+/// A store for tests; its threads stop when it is dropped.
 pub struct TestStore {
     pub log: Arc<GroupLog>,
     pub applier: Applier,
@@ -45,7 +45,7 @@ impl TestStore {
         Self::open_reporting(dir, machine, tail_bytes, fatal).unwrap()
     }
 
-    /// The same, when the store may fail.
+    /// Like `open`, for tests in which the store is expected to fail.
     pub fn open_reporting(
         dir: &Path,
         machine: Box<dyn Machine>,

@@ -1,4 +1,4 @@
-//! Logs, bodies, snapshots and changes on a real database.
+//! Tests of logs, bodies, snapshots and change sets on a real database.
 
 mod format;
 
@@ -19,7 +19,8 @@ use super::overlay::Overlay;
 use super::testing::{GROUP, SIZES, TestStore, entry};
 use super::{FatalHook, keys};
 
-/// Keeps a message per body until a payload names it: `index.part`.
+/// A test state machine that keeps one message row per body part, until a payload names that part
+/// as `index.part`.
 #[derive(Clone, Copy, Default)]
 struct Keeper {
     may_wait: bool,
@@ -90,7 +91,7 @@ fn payload(entry: &LogEntry) -> Bytes {
     }
 }
 
-/// Bodies in the database.
+/// Lists the body parts in the database.
 async fn bodies(store: &TestStore) -> Vec<(u64, u16)> {
     store
         .read(|database| {
@@ -106,17 +107,17 @@ async fn bodies(store: &TestStore) -> Vec<(u64, u16)> {
         .collect()
 }
 
-/// Waits until the applier has done what it was sent.
+/// Waits until the applier has finished its queued jobs.
 async fn settle(store: &TestStore) {
     store.applier.apply(Vec::new()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_entry_is_waited_for_until_it_is_on_the_disk() {
+async fn stored_waits_until_the_entry_is_on_the_disk() {
     let dir = TempDir::new().unwrap();
     let store = open(&dir);
     let (go, gone) = std::sync::mpsc::channel::<()>();
-    // Whoever is told holds the committer up: the next write is late, as on a slow disk.
+    // This callback blocks the committer, so the next write is delayed as on a slow disk.
     let slow = Box::new(move |_| gone.recv().unwrap());
     store.log.append(vec![entry(1, 1, "", &["one"])], slow).unwrap();
     store.log.stored(1).await.unwrap();
@@ -124,7 +125,7 @@ async fn an_entry_is_waited_for_until_it_is_on_the_disk() {
     let mut waiting = std::pin::pin!(store.log.stored(2));
     assert!(waiting.as_mut().now_or_never().is_none());
     let body = |db: &Database| db.get(Family::Body, &keys::body(GROUP, part(2)));
-    assert_eq!(store.read(body).await, None, "others have it already, this node has not");
+    assert_eq!(store.read(body).await, None, "the entry is not on the local disk yet");
     go.send(()).unwrap();
     waiting.await.unwrap();
     assert_eq!(store.read(body).await, Some(b"two".to_vec()));
@@ -148,12 +149,12 @@ async fn entries_are_read_at_once_and_after_a_restart() {
     assert_eq!(store.log.extent().last, Some(LogId { term: 2, index: 2 }));
     assert_eq!(store.log.read(0..9, None).await.unwrap(), entries);
     assert_eq!(store.log.read(2..9, None).await.unwrap(), entries[1..]);
-    // A limit gives at least one.
+    // A read with a byte limit returns at least one entry.
     assert_eq!(store.log.read(0..9, Some(1)).await.unwrap(), entries[..1]);
 }
 
 #[tokio::test]
-async fn what_left_memory_is_joined_with_what_is_there() {
+async fn a_read_joins_evicted_entries_with_those_in_memory() {
     let dir = TempDir::new().unwrap();
     let store = TestStore::open(dir.path(), Box::<Keeper>::default(), 1000);
     let all: Vec<_> = (1..=20).map(|i| entry(1, i, "", &[&"x".repeat(100)])).collect();
@@ -218,7 +219,7 @@ async fn writes_reach_the_disk_in_the_order_in_which_they_were_sent() {
 }
 
 #[tokio::test]
-async fn a_body_goes_when_its_message_is_finished_and_its_record_is_purged() {
+async fn a_body_is_deleted_when_its_message_is_finished_and_its_record_is_purged() {
     let dir = TempDir::new().unwrap();
     let store = open(&dir);
     let mut all: Vec<_> = (1..=6).map(|i| entry(1, i, "", &["a", "b"])).collect();
@@ -232,7 +233,7 @@ async fn a_body_goes_when_its_message_is_finished_and_its_record_is_purged() {
     settle(&store).await;
     let left = [(2, 0), (3, 0), (3, 1), (5, 0), (5, 1), (6, 0), (6, 1)];
     assert_eq!(bodies(&store).await, left);
-    // What is purged goes as soon as it is finished.
+    // A body whose record is already purged is deleted as soon as its message is finished.
     let more = entry(1, 8, "2.0 6.1", &[]);
     store.append(vec![more.clone()]).await;
     store.apply(&[more]).await;
@@ -248,16 +249,16 @@ async fn a_body_stays_until_its_record_is_gone_from_the_disk() {
     store.append(all.to_vec()).await;
     store.apply(&all).await;
     let (go, gone) = std::sync::mpsc::channel::<()>();
-    // Whoever is told holds the committer up: the purge is late, as on a slow disk.
+    // This callback blocks the committer, so the purge is delayed as on a slow disk.
     let slow = Box::new(move |_| gone.recv().unwrap());
     store.log.append(vec![entry(1, 3, "", &[])], slow).unwrap();
     store.log.stored(3).await.unwrap();
     let mut purging = std::pin::pin!(store.log.purge(LogId { term: 1, index: 2 }));
     assert!(purging.as_mut().now_or_never().is_none());
-    // One that an earlier purge has asked for.
+    // Simulate a sweep requested by an earlier purge.
     store.applier.sweep();
     settle(&store).await;
-    assert_eq!(bodies(&store).await, [(1, 0)], "after a crash the record would be read with it");
+    assert_eq!(bodies(&store).await, [(1, 0)], "after a crash the record would still need its body");
     go.send(()).unwrap();
     purging.await.unwrap();
     store.applier.sweep();
@@ -282,7 +283,7 @@ async fn a_sweep_that_a_crash_prevented_is_done_at_start() {
     assert_eq!(store.log.extent(), Extent { purged: at, last: at });
 }
 
-/// Messages as the machine sees them, and as they are in the database.
+/// Counts the messages as the state machine sees them, and as they are in the database.
 async fn messages(store: &TestStore) -> (usize, usize) {
     let seen = |db: &Database| {
         let view = Overlay::new(db, GROUP, 0);
@@ -296,7 +297,7 @@ async fn messages(store: &TestStore) -> (usize, usize) {
 }
 
 #[tokio::test]
-async fn changes_that_wait_are_seen_and_are_written_before_the_log_gives_them_up() {
+async fn cached_changes_are_visible_and_are_written_before_the_log_is_purged() {
     let dir = TempDir::new().unwrap();
     let open = || TestStore::open(dir.path(), Box::new(Keeper { may_wait: true }), 1 << 20);
     let all = [entry(1, 1, "", &["a"]), entry(1, 2, "", &["b", "c"]), entry(1, 3, "1.0 2.1", &[])];
@@ -306,7 +307,7 @@ async fn changes_that_wait_are_seen_and_are_written_before_the_log_gives_them_up
         store.apply(&all[..2]).await;
         assert_eq!(messages(&store).await, (3, 0));
         store.apply(&all[2..]).await;
-        assert_eq!(messages(&store).await, (1, 0), "what came and went is never written");
+        assert_eq!(messages(&store).await, (1, 0), "short-lived rows are never written");
         assert_eq!(bodies(&store).await.len(), 3);
         store.applier.written(3).await.unwrap();
         assert_eq!(messages(&store).await, (1, 1));
@@ -314,12 +315,12 @@ async fn changes_that_wait_are_seen_and_are_written_before_the_log_gives_them_up
         store.append(more.to_vec()).await;
         store.apply(&more).await;
         let source = store.applier.snapshot(&store.reader).await.unwrap();
-        assert_eq!(source.applied.log_id.map(|id| id.index), Some(5), "snapshots have all");
+        assert_eq!(source.applied.log_id.map(|id| id.index), Some(5), "a snapshot includes cached changes");
         store.apply(&[entry(1, 6, "4.0", &[])]).await;
     }
     let store = open();
     assert_eq!(store.applier.applied().unwrap().log_id.map(|id| id.index), Some(6));
-    assert_eq!(messages(&store).await, (0, 0), "an end in order writes everything");
+    assert_eq!(messages(&store).await, (0, 0), "a clean shutdown writes everything");
 }
 
 #[tokio::test]
@@ -334,12 +335,12 @@ async fn a_snapshot_carries_the_state_and_live_bodies_to_another_store() {
     let source = from.applier.snapshot(&from.reader).await.unwrap();
     let applied = source.applied.clone();
     assert_eq!(applied.log_id.map(LogId::from), Some(LogId { term: 1, index: 4 }));
-    // What happens after that moment is not in the snapshot.
+    // Entries applied after the snapshot was taken are not in it.
     let later = entry(1, 5, "1.0 1.1 3.1", &["new"]);
     from.append(vec![later.clone()]).await;
     from.apply(&[later]).await;
 
-    // The receiver has a state and entries of its own, which go.
+    // The receiver has its own state and entries, which are replaced.
     let own: Vec<_> = (1..=2).map(|i| entry(1, i, "", &["own", "own", "own"])).collect();
     to.append(own.clone()).await;
     to.apply(&own).await;
@@ -373,9 +374,9 @@ enum Step {
     Put(u8, u8),
     Delete(u8),
     DeleteRange(u8, u8),
-    /// The entries are applied.
+    /// Ends a batch of entries, moving its changes to the write-back cache.
     End,
-    /// Their changes are written.
+    /// Flushes the write-back cache.
     Write,
 }
 
@@ -393,9 +394,9 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Changes over the database read like changes in memory, before and after they are written.
+    /// An overlay on the database reads the same as an in-memory model, before and after a flush.
     #[test]
-    fn an_overlay_reads_like_memory(steps in prop::collection::vec(step(), 1..60)) {
+    fn an_overlay_matches_the_in_memory_model(steps in prop::collection::vec(step(), 1..60)) {
         let dir = TempDir::new().unwrap();
         let database = Database::open(dir.path(), &SIZES).unwrap();
         let recent = database.recents.begin(GROUP, 3, 0, FatalHook::new(|reason| panic!("{reason}")));
@@ -445,14 +446,14 @@ proptest! {
 }
 
 #[test]
-fn a_write_ahead_log_over_an_old_one_is_read_back_after_a_crash() {
+fn a_reused_write_ahead_log_is_read_back_after_a_crash() {
     let (directory, crashed) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let database = Database::open(directory.path(), &SIZES).unwrap();
     let key = |round: u64, row: u64| [round.to_be_bytes(), row.to_be_bytes()].concat();
     let rows = |round: u64| 0..100 - 10 * round;
     for round in 0..8 {
-        // What is written out needs its log no more. Each round is shorter, so that the log ends with
-        // records of an older one.
+        // After a flush the WAL is no longer needed. Each round is shorter than the last, so a
+        // reused WAL file would end with stale records.
         database.reclaim().unwrap();
         for row in rows(round) {
             let mut batch = database.batch();
@@ -473,7 +474,7 @@ fn a_write_ahead_log_over_an_old_one_is_read_back_after_a_crash() {
     );
 }
 
-/// The receiver led once, and its log has other bodies at the indexes of the snapshot.
+/// The receiver is a former leader whose log has different bodies at the snapshot's indexes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_and_uncommitted_entries_never_mix_their_bodies() {
     let (from_dir, to_dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());

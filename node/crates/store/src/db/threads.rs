@@ -1,4 +1,4 @@
-//! The threads that own the database together, and the order in which they end.
+//! The store's threads, and their shutdown order.
 
 use std::sync::Arc;
 
@@ -12,17 +12,18 @@ use super::reader::{Reader, ReaderThreads};
 pub(crate) struct Threads {
     /// Writes logs and votes.
     pub(crate) committer: CommitterThread,
-    /// One per group writes its state.
+    /// One thread per group, which writes its state.
     pub(crate) appliers: Vec<ApplierThread>,
-    /// These read.
+    /// The reader pool.
     pub(crate) readers: ReaderThreads,
 }
 
 impl Threads {
-    /// Lets them finish what they were given before, and ends them. `reader` gives work to the readers.
+    /// Stops all threads after their queued work. `reader` is the handle to the reader pool, used
+    /// for the final flush.
     pub(crate) async fn stop(self: &Arc<Self>, reader: &Reader) {
         if self.end(reader).await.is_err() {
-            tracing::error!("The store did not stop cleanly.");
+            tracing::error!("the store did not stop cleanly");
         }
     }
 
@@ -35,7 +36,7 @@ impl Threads {
             threads.committer.stop();
         };
         spawn_blocking(write).await?;
-        // Nothing is lost without it: the next start reads the WAL.
+        // A failed flush loses nothing, because the next startup replays the WAL.
         if let Err(error) = reader.read(|database| database.flush_for_stop()).await {
             tracing::warn!("cannot flush the store; the next start will read its WAL: {error}");
         }

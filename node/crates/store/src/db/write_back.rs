@@ -1,9 +1,9 @@
-//! States of groups that are applied and not written to the database yet.
+//! A write-back cache for state changes that are applied but not yet written to the database.
 //!
-//! Most rows live for a moment: a message that is sent at once comes and goes within a few hundredths
-//! of a second, its accounting rows within a few tenths. They wait here for so long that most of them
-//! need not be written at all. Who reads a state sees them ([`super::overlay`]). After a crash they
-//! are made again from the log, which is purged only of what is written.
+//! Most rows are short-lived: a message that is sent immediately lives for a few hundredths of a
+//! second, and its accounting rows for a few tenths. Changes are held long enough that most rows
+//! never have to be written. Readers see them through the overlay. After a crash they are recreated
+//! from the log, which is purged only of entries whose changes are written.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,12 +19,12 @@ use super::changes::StateChanges;
 use super::database::{Database, Family};
 use super::{FatalHook, StoreError, keys};
 
-/// Changes wait no longer.
+/// The maximum time for which changes stay in the cache.
 const AGE_MAX: Duration = Duration::from_secs(1);
-/// More are written at once. Who reads waits for that.
+/// The cache size that triggers an immediate flush. Readers block during a flush.
 const BYTES_MAX: usize = 2 << 20;
 
-/// The recent changes of one group's state in one epoch.
+/// The write-back cache of one group's state in one epoch.
 pub(crate) struct Recent {
     group: GroupId,
     epoch: u16,
@@ -35,16 +35,16 @@ pub(crate) struct Recent {
 #[derive(Default)]
 struct Held {
     changes: StateChanges,
-    /// What they were applied up to, when that is not written.
+    /// The applied position of the cached changes; `None` if everything is written.
     applied: Option<proto::Applied>,
-    /// When the first of them came.
+    /// When the oldest cached change was added.
     since: Option<Instant>,
-    /// Bodies up to this entry are not in the log any more.
+    /// The index up to which the log no longer references any bodies.
     swept: u64,
 }
 
 impl Recent {
-    /// Adds changes. To be called by one thread.
+    /// Adds changes to the cache. Only one thread may call this.
     pub(super) fn add(&self, changes: StateChanges, applied: proto::Applied) {
         let mut held = self.held.write();
         held.changes.absorb(changes);
@@ -52,7 +52,7 @@ impl Recent {
         held.since.get_or_insert_with(monotonic);
     }
 
-    /// When the changes have to be written; now, when there are many.
+    /// When the cache must be flushed: immediately if it is full, and `None` if it is empty.
     pub(super) fn due(&self) -> Option<Instant> {
         let held = self.held.read();
         let since = held.since?;
@@ -60,29 +60,30 @@ impl Recent {
         Some(if full { since } else { since + AGE_MAX })
     }
 
-    /// Its epoch.
+    /// The epoch of the cached state.
     pub(super) const fn epoch(&self) -> u16 {
         self.epoch
     }
 
-    /// For reading. Nothing moves to the database meanwhile.
+    /// Locks the cache for reading. No flush happens while the guard is held.
     pub(super) fn read(&self) -> MappedRwLockReadGuard<'_, StateChanges> {
         RwLockReadGuard::map(self.held.read(), |held| &held.changes)
     }
 
-    /// Says up to which entry the log has given up its bodies.
+    /// Records the index up to which the log no longer references any bodies.
     pub(super) fn set_swept(&self, index: u64) {
         self.held.write().swept = index;
     }
 
-    /// Writes the changes, not synced. Nobody misses one: they leave memory afterwards. When that
-    /// fails the node stops, whoever asked for it. Blocks.
+    /// Flushes the cache without syncing. Changes are removed from memory only after the write, so
+    /// readers never miss one. A failure stops the node, regardless of the caller. This function
+    /// blocks.
     pub(super) fn write_out(&self, database: &Database) -> Result<(), StoreError> {
         let mut held = self.held.write();
         let Some(applied) = &held.applied else { return Ok(()) };
         let mut batch = database.batch_of(held.changes.size_bytes());
         held.changes.write_to(keys::state(self.group, self.epoch), &mut batch);
-        // Those whose log record is still there are left to the sweep.
+        // Bodies whose log record still exists are left to the sweep.
         for part in held.changes.released.iter().filter(|part| part.index <= held.swept) {
             batch.delete(Family::Body, &keys::body(self.group, *part));
         }
@@ -95,18 +96,19 @@ impl Recent {
         Ok(())
     }
 
-    /// Forgets the changes: the state is removed.
+    /// Discards the cached changes, because the state is being removed.
     pub(super) fn forget(&self) {
         *self.held.write() = Held::default();
     }
 }
 
-/// The recent changes of all groups.
+/// The write-back caches of all groups.
 #[derive(Default)]
 pub(crate) struct Recents(RwLock<HashMap<GroupId, Arc<Recent>>>);
 
 impl Recents {
-    /// Begins with a state that is wholly written. That of an earlier epoch is not written any more.
+    /// Creates an empty cache for a fully written state. The group's previous cache is discarded
+    /// without being written.
     pub(super) fn begin(
         &self,
         group: GroupId,
@@ -123,7 +125,7 @@ impl Recents {
         recent
     }
 
-    /// Those of a group.
+    /// The cache of a group, if the group is open.
     pub(super) fn of(&self, group: GroupId) -> Option<Arc<Recent>> {
         self.0.read().get(&group).cloned()
     }

@@ -1,8 +1,9 @@
-//! Who leads groups that this node has no replica of.
+//! A cache of the leaders of groups that have no replica on this node.
 //!
-//! With more than three nodes no node has them all, and a leader speaks to its own replicas only.
-//! The others ask them: a node needs to know who leads the accounting group, who leases out a
-//! limit, and where to store a message when it leads no partition itself.
+//! With more than three nodes, no node has a replica of every group, and a leader contacts only its
+//! own replicas. Other nodes poll those replicas, because every node needs to know which node leads
+//! the accounting group, which one leases out a limit, and where to store a message when it leads
+//! no partition itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -22,14 +23,15 @@ use tonic::{Code, Status};
 
 use crate::queue::{Member, Queue};
 
-/// How often is asked.
+/// The interval between leader queries.
 const EVERY: Duration = Duration::from_millis(500);
-/// An answer that takes longer is not waited for.
+/// The timeout of a leader query.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// What nobody has confirmed for so long is not believed any more.
+/// How long a cached leader stays valid without being confirmed.
 const BELIEVED: Duration = Duration::from_secs(5);
-/// Refusals in a row after which this node takes itself for removed. Who went on alone by mistake
-/// refuses it, too; but then the others soon have a leader, and that one is not asked.
+/// The number of consecutive refusals after which this node concludes that it was removed from the
+/// cluster. A node that wrongly forced a new cluster refuses it too, but then the others soon elect
+/// a leader, and that node is no longer asked.
 const REFUSALS: u32 = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,20 +41,21 @@ struct Heard {
     at: Instant,
 }
 
-/// What others have said.
+/// The leaders reported by other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Leaders {
     heard: Mutex<BTreeMap<GroupId, Heard>>,
 }
 
 impl Leaders {
-    /// The leader of a group, as others say.
+    /// The cached leader of a group, unless the record has expired.
     pub(crate) fn of(&self, group: GroupId, now: Instant) -> Option<NodeId> {
         let heard = self.heard.lock().get(&group).copied();
         heard.filter(|heard| heard.at + BELIEVED > now).map(|heard| heard.leader)
     }
 
-    /// Takes an answer. A later term is right; an earlier one was said by somebody who is behind.
+    /// Records a reported leader. The later term wins, since an earlier one comes from a lagging
+    /// node.
     fn take(&self, group: GroupId, leader: NodeId, term: u64, now: Instant) {
         let mut all = self.heard.lock();
         let known = all.get(&group).filter(|known| known.at + BELIEVED > now);
@@ -62,7 +65,7 @@ impl Leaders {
     }
 }
 
-/// Should this node have a replica of the group?
+/// Whether `node` should have a replica of the group.
 fn belongs(cluster: &Cluster, group: GroupId, node: NodeId) -> bool {
     cluster.placement.get(&group).is_none_or(|placement| placement.names(node))
 }
@@ -75,9 +78,10 @@ impl Queue {
         if here == Some(self.node) {
             return here;
         }
-        // Of itself this node knows better.
+        // Ignore reports that name this node: it knows best whether it leads.
         let heard = self.leaders.of(group, monotonic()).filter(|node| *node != self.node);
-        // A replica that was taken away remembers a leader of long ago.
+        // A replica that was removed from the group remembers a stale leader, so prefer the cache
+        // in that case.
         if belongs(&self.meta.cluster.borrow(), group, self.node) {
             here.or(heard)
         } else {
@@ -85,22 +89,22 @@ impl Queue {
         }
     }
 
-    /// Does another node lead it that was heard of lately?
+    /// Whether the group is led by another node that was heard from recently.
     pub(crate) fn is_served_elsewhere(&self, group: GroupId) -> bool {
         let leader = self.leader_of(group).filter(|leader| *leader != self.node);
         let now = monotonic();
         let heard = self.groups.get(&group).and_then(|replica| replica.heard());
         let is_heard = heard.is_some_and(|at| at + GroupFigures::SILENCE > now);
-        // Others name nobody whom they do not hear.
+        // Other nodes report a leader only while they hear from it.
         leader.is_some() && (is_heard || self.leaders.of(group, now) == leader)
     }
 
-    /// What to ask of whom: of each replica of a group whose leader is not known from a replica
-    /// here.
+    /// The groups to query on each node: every voter is asked about a group whose leader no local
+    /// replica knows.
     fn leaders_to_ask(&self) -> BTreeMap<NodeId, BTreeSet<GroupId>> {
         let cluster = Arc::clone(&self.meta.cluster.borrow());
         if cluster.members.is_empty() {
-            // A new member that nobody has reached yet may have to say where it is.
+            // A new member that no node has contacted yet may have to make its address known.
             let others = self.peers.known().into_iter().filter(|node| *node != self.node);
             return others.map(|node| (node, BTreeSet::from([GroupId::META]))).collect();
         }
@@ -118,7 +122,7 @@ impl Queue {
     }
 }
 
-/// Asks as long as the queue is there.
+/// Spawns the task that polls for leaders until the queue is dropped.
 pub(crate) fn follow(queue: &Arc<Queue>) -> JoinHandle<()> {
     tokio::spawn(run(Arc::downgrade(queue)))
 }
@@ -147,10 +151,10 @@ async fn run(queue: Weak<Queue>) {
     }
 }
 
-/// A group, its leader and the term.
+/// A reported leader: the group, its leader and the term.
 type Said = (GroupId, NodeId, u64);
 
-/// What a node says.
+/// Asks `node` for the leaders of `groups`.
 async fn ask(
     peers: &dyn Peers,
     node: NodeId,
@@ -165,12 +169,13 @@ async fn ask(
     Ok(read.filter(|(group, ..)| groups.contains(group)).collect())
 }
 
-/// A member may ask everything. Who may not is none any more, and reads here what to do.
+/// Returns the peer's message if it denied the query. Members may send any request, so a denial
+/// means that this node was removed; the message tells the operator what to do.
 fn removal(refused: &Status) -> Option<&str> {
     (refused.code() == Code::PermissionDenied).then(|| refused.message())
 }
 
-/// Answers another node: the leaders of those groups that have a replica here.
+/// Answers a leader query for those of the requested groups that have a replica on this node.
 pub(crate) fn answer(
     members: &BTreeMap<GroupId, Member>,
     request: &peer::LeadersRequest,
@@ -188,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_latest_term_is_right_until_nobody_confirms_it() {
+    fn the_latest_term_wins_until_its_record_expires() {
         let (leaders, start) = (Leaders::default(), monotonic());
         let (group, after) = (GroupId(3), |ms| start + Duration::from_millis(ms));
         assert_eq!(leaders.of(group, start), None);
@@ -199,6 +204,6 @@ mod tests {
         assert_eq!(leaders.of(group, after(5100)), Some(NodeId(3)));
         assert_eq!(leaders.of(group, after(5200)), None, "not confirmed");
         leaders.take(group, NodeId(1), 2, after(5300));
-        assert_eq!(leaders.of(group, after(5300)), Some(NodeId(1)), "the only one who speaks");
+        assert_eq!(leaders.of(group, after(5300)), Some(NodeId(1)), "an earlier term is accepted after the record has expired");
     }
 }

@@ -1,4 +1,5 @@
-//! Commands for groups that another node leads, and those that come from other nodes.
+//! Proposal forwarding: sends commands to a leader on another node, and serves the peer RPCs of
+//! other nodes.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -23,11 +24,11 @@ use crate::proposer::{Failure, Told, When, check_size};
 use crate::queue::{Member, Queue};
 use crate::raft::{RaftService, is_unheard};
 
-/// Bytes of bodies in one message.
+/// The maximum number of body bytes in one gRPC message.
 const RUN_BYTES: usize = 1 << 20;
-/// Bytes of the bodies of one command.
+/// The maximum total size of the bodies of one forwarded command.
 const BODIES_BYTES: u64 = 16 << 20;
-/// How long another node may take to commit a command.
+/// The timeout for a forwarded command to be committed.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 impl Queue {
@@ -40,21 +41,21 @@ impl Queue {
         when: When,
     ) -> Result<Told, Failure> {
         check_size(draft)?;
-        // Nobody was asked, so nothing is stored.
+        // No request was sent, so nothing is stored.
         let channel = self.peers.channel(node).map_err(|_| Failure::NotLeader)?;
         let mut client = PeerClient::new(channel).max_encoding_message_size(MESSAGE_BYTES);
         let asked = client.propose(stream::iter(requests(group, self.format(), draft, when)));
         match tokio::time::timeout(PATIENCE, asked).await {
             Ok(Ok(reply)) => read_reply(group, &reply.into_inner()),
             Ok(Err(status)) => {
-                tracing::debug!("{node} did not take a command for {group}: {status}");
+                tracing::debug!("cannot forward a command for {group} to {node}: {status}");
                 Err(if is_unheard(&status) { Failure::NotLeader } else { Failure::Unknown })
             }
             Err(_) => Err(Failure::Unknown),
         }
     }
 
-    /// What other nodes ask of this one. To be served to nodes of the cluster only.
+    /// The gRPC service for other nodes. It must be exposed only to members of the cluster.
     #[must_use]
     pub fn peer_service(self: &Arc<Self>) -> PeerServer<PeerService> {
         let service = PeerService {
@@ -68,7 +69,7 @@ impl Queue {
     }
 }
 
-/// A command as messages: its head, and the bytes of its bodies in runs.
+/// Splits a command into gRPC messages: a header, followed by the body data in pieces.
 fn requests(
     group: GroupId,
     format: u32,
@@ -106,7 +107,7 @@ fn read_reply(group: GroupId, reply: &peer::ProposeReply) -> Result<Told, Failur
         }
         Some(Kind::Failure(number)) => Err(match peer::Failure::try_from(*number) {
             Ok(peer::Failure::Busy) => Failure::Busy,
-            // The other node stops: somebody else will lead.
+            // If the other node is stopping, a new leader will be elected.
             Ok(peer::Failure::NotLeader | peer::Failure::Stopping) => Failure::NotLeader,
             Ok(peer::Failure::Unknown | peer::Failure::Unspecified) | Err(_) => Failure::Unknown,
         }),
@@ -159,7 +160,8 @@ fn reply(told: Result<Told, Failure>) -> peer::ProposeReply {
         }),
         Err(failure) => Kind::Failure(
             match failure {
-                // Only older nodes forward a command that is too large; they know no such failure.
+                // Only older versions forward an oversized command, and they do not know a
+                // `TooLarge` failure.
                 Failure::Busy | Failure::TooLarge => peer::Failure::Busy,
                 Failure::NotLeader => peer::Failure::NotLeader,
                 Failure::Unknown => peer::Failure::Unknown,
@@ -171,7 +173,7 @@ fn reply(told: Result<Told, Failure>) -> peer::ProposeReply {
     peer::ProposeReply { result: Some(result) }
 }
 
-/// The service of a node for other nodes.
+/// The gRPC service that a node offers to its peers.
 #[derive(Clone)]
 pub struct PeerService {
     raft: RaftService,
@@ -274,7 +276,8 @@ impl Peer for PeerService {
         let member = self.members.get(&group);
         let member = member.ok_or_else(|| Status::not_found(format!("no group {group} here")))?;
         if member.group.leads_in_vain() {
-            // It would wait here, while another group may store it at once.
+            // Without a quorum the command would wait here, whereas another group may store it
+            // immediately.
             return Ok(Response::new(reply(Err(Failure::NotLeader))));
         }
         let told = match member.proposer.offer(draft, when) {
@@ -292,7 +295,7 @@ async fn read_command(
     use peer::propose_request::Part;
     let wrong = |what: &str| Status::invalid_argument(format!("a command {what}"));
     let first = requests.message().await?.and_then(|request| request.part);
-    let Some(Part::Head(head)) = first else { return Err(wrong("without a head")) };
+    let Some(Part::Head(head)) = first else { return Err(wrong("without a header")) };
     let total = head.body_sizes.iter().fold(0, |sum: u64, size| sum.saturating_add(*size));
     if total > BODIES_BYTES {
         return Err(wrong("with bodies that are too long"));
@@ -306,7 +309,7 @@ async fn read_command(
         }
     }
     if bytes.len() != total {
-        return Err(wrong("with more bytes than it said"));
+        return Err(wrong("with more bytes than it declared"));
     }
     let mut bytes = bytes.freeze();
     let split = |size: &u64| {

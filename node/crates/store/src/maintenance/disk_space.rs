@@ -1,10 +1,11 @@
-//! How much may still be accepted before the disk is full.
+//! Disk space accounting: how much mail may still be accepted before the disk is full.
 //!
-//! The disk is looked at once a second; between two looks each message counts against what was
-//! free. What the store has to write yet, and the reports on what is queued already, keep their
-//! room, so that a full disk answers `452` and never fails a write.
+//! Free space is measured once a second, and in between each message is deducted from it. Space is
+//! reserved for the store's pending writes and for the results of mail that is already queued, so
+//! that a full disk causes `452` replies and never a failed write.
 //!
-//! Mail fills the disks of other nodes, too. One of them may be lost by that, and no majority.
+//! Accepted mail also fills the disks of other nodes. Losing one node that way is tolerated, but
+//! losing a quorum is not.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -13,45 +14,47 @@ use convoy_base::id::NodeId;
 use convoy_state::meta::model::{Cluster, Placement};
 use convoy_state::model::FullNodes;
 
-/// Room that is always left: outcomes, accounting rows and compaction go on when nothing is
-/// accepted.
+/// Space that is always reserved, because results, accounting rows and compaction still write while
+/// no mail is accepted.
 const RESERVE_BYTES: u64 = 16 << 20;
-/// Envelope and keys of a message, roughly.
+/// The approximate size of a message's envelope and keys.
 const ENVELOPE_BYTES: u64 = 4096;
-/// A message is in the write-ahead log, and once more in the file that its buffer becomes.
+/// A message is written twice: to the write-ahead log, and to a file when its write buffer is
+/// flushed.
 const COPIES: u64 = 2;
 
-/// Bytes that may be accepted until the next look.
+/// The disk space budget for new messages until the next measurement.
 pub(crate) struct Room {
     min_free_bytes: u64,
     max_recipients: Option<u64>,
     left: AtomicI64,
-    /// Of messages that are being stored: a look does not know whether they are on the disk.
+    /// The bytes reserved for messages in flight, which a measurement may or may not include.
     pending: AtomicI64,
 }
 
-/// The room of a message that is being stored.
+/// The space reserved for a message while it is being stored.
 pub(crate) struct Taken<'a> {
     room: &'a Room,
     bytes: i64,
 }
 
 impl Room {
-    /// Plenty, until somebody looks. Less than `min_free_bytes` free is no room at all.
+    /// Creates a budget that is unlimited until the first measurement. `min_free_bytes` is never
+    /// available for mail.
     pub(crate) const fn new(min_free_bytes: u64, max_recipients: Option<u64>) -> Self {
         let (left, pending) = (AtomicI64::new(i64::MAX), AtomicI64::new(0));
         Self { min_free_bytes, max_recipients, left, pending }
     }
 
-    /// How many recipients are stored, if these are as many as may be. They are only counted where
-    /// there is a limit.
+    /// Returns the number of queued recipients if it has reached the limit. `count` is called only
+    /// if there is a limit.
     pub(crate) fn crowd(&self, count: impl FnOnce() -> u64) -> Option<u64> {
         let most = self.max_recipients?;
         Some(count()).filter(|recipients| *recipients >= most)
     }
 
-    /// Notes what is free, and what the store has to write yet; false when nothing may be
-    /// accepted.
+    /// Updates the budget from the free space and the store's pending writes. Returns false if no
+    /// mail may be accepted.
     pub(crate) fn measured(&self, free_bytes: u64, unwritten_bytes: u64) -> bool {
         let kept = self.min_free_bytes.max(unwritten_bytes.saturating_add(RESERVE_BYTES));
         let left = signed(free_bytes).saturating_sub(signed(kept));
@@ -60,7 +63,7 @@ impl Room {
         left > 0
     }
 
-    /// Room for a message; none when the disk would be full.
+    /// Reserves space for a message; `None` if the disk would be full.
     pub(crate) fn take(&self, size_bytes: usize) -> Option<Taken<'_>> {
         let bytes = signed((size_bytes as u64).saturating_add(ENVELOPE_BYTES) * COPIES);
         let enough = |left: i64| (left >= bytes).then(|| left - bytes);
@@ -76,9 +79,9 @@ impl Drop for Taken<'_> {
     }
 }
 
-/// Nodes whose disks are full, if a group would have no majority any more when they ended. A node ends
-/// when it cannot write, and with it its replicas of all groups. `is_lost` tells which have ended already.
-/// `me` has room: what it has said of itself may be a moment old.
+/// Returns the nodes with full disks, if their failure would cost any group its quorum. A node that
+/// cannot write stops, and with it all its replicas. `is_lost` identifies nodes that are already
+/// down. `me` is known to have space, even if its own last report says otherwise.
 pub(crate) fn endangering(
     cluster: &Cluster,
     me: NodeId,
@@ -111,16 +114,16 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn no_more_disks_are_filled_than_nodes_may_be_lost() {
+    fn full_disks_are_reported_when_they_put_a_quorum_at_risk() {
         for (nodes, full, lost, expected) in [
             (3, &[1][..], &[2][..], &[1][..]),
             (3, &[1], &[1], &[]),
             (3, &[1], &[], &[]),
             (3, &[1, 2], &[], &[1, 2]),
-            // The third one is this node, and knows better.
+            // Node 3 is this node, which knows that its disk has space.
             (3, &[1, 3], &[], &[]),
             (3, &[], &[], &[]),
-            // Disks have nothing to do with it.
+            // The quorum is lost for reasons other than full disks.
             (3, &[], &[1, 2], &[]),
             (2, &[2], &[], &[2]),
         ] {
@@ -145,13 +148,13 @@ mod tests {
     }
 
     #[test]
-    fn operators_are_told_whose_disks_are_full() {
+    fn the_message_names_the_nodes_with_full_disks() {
         let told = FullNodes([NodeId(2), NodeId(3)].into()).to_string();
         assert_eq!(told, "the disk is full on n2, n3, so that a majority could be lost");
     }
 
     #[test]
-    fn room_is_kept_for_what_the_store_must_write() {
+    fn space_is_reserved_for_pending_writes() {
         let check = |min_free: u64, free: u64, unwritten: u64, expected: bool| {
             let room = Room::new(min_free * MIB, None);
             let enough = room.measured(free * MIB, unwritten * MIB);
@@ -167,20 +170,20 @@ mod tests {
     }
 
     #[test]
-    fn recipients_are_counted_where_there_is_a_limit() {
-        assert_eq!(Room::new(0, None).crowd(|| panic!("nobody asks")), None);
+    fn recipients_are_counted_only_if_there_is_a_limit() {
+        assert_eq!(Room::new(0, None).crowd(|| panic!("counted without a limit")), None);
         let room = Room::new(0, Some(10));
         assert_eq!((room.crowd(|| 9), room.crowd(|| 10)), (None, Some(10)));
     }
 
     #[test]
-    fn messages_between_two_looks_count() {
+    fn messages_between_two_measurements_are_deducted() {
         let room = Room::new(0, None);
-        assert!(room.take(1 << 30).is_some(), "nobody has looked yet");
+        assert!(room.take(1 << 30).is_some(), "no limit before the first measurement");
         room.measured(20 * MIB, 0);
         let first = room.take(1 << 20).unwrap();
         assert!(room.take(1 << 20).is_none(), "4 MiB hold one message and its copy, not two");
-        assert!(!room.measured(18 * MIB, 0), "the first may be on the disk or not");
+        assert!(!room.measured(18 * MIB, 0), "the first message may not be on the disk yet");
         drop(first);
         assert!(room.measured(18 * MIB, 0));
     }

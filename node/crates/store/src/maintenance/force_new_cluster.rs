@@ -1,10 +1,11 @@
-//! What an operator does when all other nodes are lost for good: this one goes on without their votes.
+//! Unsafe recovery (forcing a new cluster): lets one node continue alone after all others are
+//! permanently lost.
 //!
-//! A majority of each group is gone, and nobody can change the members of a group without one. So each
-//! log gets entries here that name this node alone, as if it had led, and the cluster forgets the
-//! others: should one come back, this node does not listen to it, and its log stays as it is. What
-//! others had stored and this node had not yet is lost; what was not committed yet is, from the next
-//! start on.
+//! Every group has lost its quorum, without which its membership cannot be changed. So entries that
+//! make this node the only member are appended directly to each local log, as if it had been the
+//! leader, and the other members are removed from the cluster. Should one of them return, this node
+//! ignores it, and that node's log stays unchanged. Entries that only the others had stored are
+//! lost; local entries that were not committed yet become committed at the next startup.
 
 use std::iter::repeat_n;
 use std::sync::Arc;
@@ -29,10 +30,11 @@ use crate::db::log::GroupLog;
 use crate::open::open_store;
 use crate::queue::{QueueError, QueueOptions};
 
-/// A node that lives answers within this time.
+/// A node that is alive accepts a connection within this time.
 const ANSWER: Duration = Duration::from_secs(2);
-/// Empty entries that come first. The others may have had as many beyond the end of a log here, and
-/// accounting may know their numbers: it takes the rows of an entry once.
+/// The number of blank entries appended first. The other nodes may have had this many entries
+/// beyond the end of the local log, and accounting, which accepts the rows of each index only once,
+/// may have seen them.
 const SKIPPED: usize = 10_000;
 
 type Groups = [(GroupId, Arc<GroupLog>, Applier)];
@@ -41,8 +43,8 @@ type Groups = [(GroupId, Arc<GroupLog>, Applier)];
 ///
 /// # Errors
 ///
-/// When another member answers at its address, when this node has no replica of some group, and when
-/// the store fails. After the first two nothing has changed; after the last, call it again.
+/// Fails if another member answers at its address, if this node has no replica of some group, or if
+/// the store fails. In the first two cases nothing has changed; in the last, call it again.
 pub async fn survive(options: QueueOptions) -> Result<(), QueueError> {
     let me = options.node;
     let opened = tokio::task::spawn_blocking(move || open_store(options, &DamageLog::default()))
@@ -66,25 +68,25 @@ async fn alone(me: NodeId, cluster: &Cluster, groups: &Groups) -> Result<(), Que
     Ok(())
 }
 
-/// Why this node must not go on alone, or cannot.
+/// Returns the reason why this node cannot or must not continue alone, if any.
 async fn hindrance(me: NodeId, cluster: &Cluster, groups: &Groups) -> Option<String> {
     if let Some((group, ..)) = groups.iter().find(|(_, log, _)| log.is_rejoining()) {
         return Some(format!("{group} is not rebuilt yet: add --salvage to use the damaged store"));
     }
     if !cluster.members.contains_key(&me) {
-        return Some(format!("{me} has not heard yet who is in its cluster"));
+        return Some(format!("{me} has not received the membership of its cluster yet"));
     }
     for (node, address) in addresses(cluster) {
         let answers =
             node != me && matches!(timeout(ANSWER, TcpStream::connect(&address)).await, Ok(Ok(_)));
         if answers {
             return Some(format!(
-                "{node} is not lost: something answers at {address}. Two that go on apart send the \
-                 same mail"
+                "{node} is not lost: something answers at {address}. Two nodes that continue \
+                 separately would both send the same mail"
             ));
         }
     }
-    // Of a partition that has moved away, something old may be here.
+    // Stale data of a partition that has moved away may still be on this node, and does not count.
     let is_elsewhere = |group: &GroupId| {
         let placement = cluster.placement.get(group);
         placement.is_some_and(|placement| placement.reached && !placement.names(me))
@@ -101,7 +103,7 @@ fn in_one_entry(changes: &[Change], level: u32) -> Proposal {
     command::entry(FORMATS.to_write(level), Timestamp::now(), drafts.iter_mut())
 }
 
-/// Makes `me` the only member of a group, whose machine gets `then`.
+/// Makes `me` the only member of a group, and appends `then` for its state machine.
 async fn take(
     me: NodeId,
     log: &GroupLog,
@@ -109,7 +111,7 @@ async fn take(
     then: Option<Proposal>,
 ) -> Result<(), StoreError> {
     let applied = applier.applied().and_then(|applied| applied.log_id).map(LogId::from);
-    // A state that came in a snapshot just before the end may be ahead of the log.
+    // A snapshot installed just before the node stopped may have put the state ahead of the log.
     if let Some(applied) = applied
         && Some(applied.index) > log.extent().last.map(|last| last.index)
     {
@@ -128,7 +130,7 @@ async fn take(
         .chain(then.map(|proposal| Payload::Normal(Arc::new(proposal))));
     let entry = |(index, payload)| LogEntry { id: LogId { term, index }, payload };
     let entries = (last.index + 1..).zip(payloads).map(entry).collect();
-    // Whether they are written is asked below.
+    // The result of the write is checked by the `settled` call below.
     log.append(entries, Box::new(|_| ()))?;
     log.settled().await
 }

@@ -1,4 +1,4 @@
-//! The level at which a new store starts.
+//! The initial cluster format version of a new store.
 
 use convoy_base::id::GroupId;
 use convoy_state::api::{Meta as _, ReportError};
@@ -8,12 +8,13 @@ use convoy_state::meta::model::Change;
 use crate::queue::Queue;
 
 impl Queue {
-    /// Raises a store that this start has created to the newest level, since no older program has
-    /// to read it. Any other store keeps its level. Must be called on the multi-thread runtime.
+    /// Raises a store created during this startup to the newest format version, since no older
+    /// binary has to read it. Any other store keeps its version. Must be called on the multi-thread
+    /// runtime.
     ///
     /// # Errors
     ///
-    /// When the change cannot be committed.
+    /// Fails if the change cannot be committed.
     pub async fn init_level(&self) -> Result<(), ReportError> {
         if self.is_new() {
             self.change(Change::raise_level(FORMAT)).await?;

@@ -1,5 +1,5 @@
-//! What the queue does from time to time: looks how full the store is, lets tokens expire, purges
-//! logs that grew too long, and gives back the room of finished messages.
+//! Periodic maintenance of the queue: monitors disk usage, expires deduplication keys, purges Raft
+//! logs that have grown too long, and reclaims the space of finished messages.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -21,20 +21,21 @@ use crate::db::reader::Reader;
 use crate::proposer::{Told, When};
 use crate::queue::Queue;
 
-/// Between looks at the store.
+/// The interval between checks of free space and write stalls.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Between commands that let tokens expire.
+/// The interval between expiry runs for deduplication keys.
 const EXPIRE_EVERY: Duration = Duration::from_secs(60);
-/// Tokens for one of them, roughly: new messages of the partition wait while it is applied, a
-/// millisecond for each hundred.
+/// The approximate number of keys expired per command. New messages for the partition wait while it
+/// is applied, about a millisecond per hundred keys.
 const EXPIRE_STEP: usize = 500;
-/// Between looks at the length of the logs, unless they grow fast.
+/// The interval between checks of the log sizes; fast growth triggers an earlier check.
 const BOUND_EVERY: Duration = Duration::from_secs(1);
-/// Between looks at how many of the bodies in files are finished.
+/// The interval between checks of how much of the blob files belongs to finished messages.
 const DROP_EVERY: Duration = Duration::from_secs(20);
-/// On a full disk much more is done, so that it is done less often.
+/// The extra pause between purges while the disk is full, because each purge then does much more
+/// work.
 const RECLAIM_PAUSE: Duration = Duration::from_secs(9);
-/// Keeps the pressure current, and tells the store what room it has.
+/// Spawns the task that updates the backpressure state and reports the free space to the store.
 pub(crate) fn watch_pressure(
     queue: &Queue,
     dir: PathBuf,
@@ -52,7 +53,8 @@ pub(crate) fn watch_pressure(
                 let Space { free_bytes, .. } = space(&dir)?;
                 let enough = measured.measured(free_bytes, database.unwritten_bytes());
                 if let Err(error) = database.look_at_garbage(free_bytes) {
-                    tracing::warn!("Finished messages may keep their room on the disk: {error}.");
+                    tracing::warn!("cannot check for garbage in the store, finished messages may keep using \
+                         disk space: {error}");
                 }
                 Ok::<_, StoreError>((free_bytes, enough, database.stalled()))
             };
@@ -66,7 +68,7 @@ pub(crate) fn watch_pressure(
                 },
                 Err(StoreError::Closed) => return,
                 Err(error) => {
-                    tracing::warn!("The free space of the queue is not known: {error}.");
+                    tracing::warn!("cannot determine the free space of the queue's disk: {error}");
                     continue;
                 }
             };
@@ -84,47 +86,48 @@ pub(crate) fn watch_pressure(
 
 fn announce(pressure: &Pressure) {
     match pressure {
-        Pressure::Normal => tracing::info!("The queue accepts messages again."),
+        Pressure::Normal => tracing::info!("the queue accepts messages again"),
         Pressure::DiskFull { free_bytes } => {
             let free = free_bytes >> 20;
             tracing::warn!(
-                "The queue accepts no messages: {free} MB are free on its disk, too little for \
-                 min-free-space or for what the store has to write yet."
+                "the queue accepts no messages: only {free} MB are free on its disk, too little \
+                 for min-free-space or for the store's pending writes"
             );
         }
         Pressure::Stalled => {
-            tracing::warn!("The queue accepts no messages: the disk is too slow.");
+            tracing::warn!("the queue accepts no messages: the disk is too slow");
         }
         Pressure::Crowded { recipients } => {
             tracing::warn!(
-                "The queue accepts no messages: {recipients} recipients wait, and \
-                 spool-max-recipients allows no more."
+                "the queue accepts no messages: {recipients} recipients are queued, and \
+                 spool-max-recipients allows no more"
             );
         }
         Pressure::OthersFull(nodes) => {
-            tracing::warn!("The queue accepts no messages: {nodes}.");
+            tracing::warn!("the queue accepts no messages: {nodes}");
         }
         Pressure::LowMemory => {
-            tracing::warn!("The queue accepts no messages: there is too little memory.");
+            tracing::warn!("the queue accepts no messages: memory is low");
         }
     }
 }
 
 pub(crate) fn space(dir: &std::path::Path) -> Result<Space, StoreError> {
     let stat = rustix::fs::statvfs(dir).map_err(|e| StoreError::Database {
-        context: "asking for free space",
+        context: "querying the free space",
         message: e.to_string(),
     })?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
     Ok(Space { free_bytes: bytes(stat.f_bavail), size_bytes: bytes(stat.f_blocks) })
 }
 
-/// Proposes, to the groups that this node leads, that old tokens and pieces are forgotten; not at
-/// once after a start, when what a crash interrupted is brought again.
+/// Spawns the task that expires old deduplication keys and unclaimed chunks in the partitions that
+/// this node leads. The first run is delayed, because submissions interrupted by a crash are
+/// retried right after startup.
 pub(crate) fn expire(queue: Weak<Queue>) -> JoinHandle<()> {
     tokio::spawn(async move {
         let mut every = tokio::time::interval(EXPIRE_EVERY);
-        // The first tick comes at once.
+        // The first tick completes immediately; skip it.
         every.tick().await;
         loop {
             every.tick().await;
@@ -139,23 +142,23 @@ pub(crate) fn expire(queue: Weak<Queue>) -> JoinHandle<()> {
     })
 }
 
-/// Lets a partition forget all that is older than `before`, step by step.
+/// Expires everything older than `before` in a partition, in small batches.
 pub(crate) async fn forget(queue: &Queue, group: GroupId, before: Timestamp) {
     loop {
         let times = queue.read(group, move |state| state.token_times(before, EXPIRE_STEP)).await;
         let began = monotonic();
-        // Whoever leads when it fails proposes the next one.
+        // If this fails, the next run on the then leader continues the work.
         let told = queue.propose(group, Draft::expire(step(&times, before)), When::Applied).await;
         if !matches!(told, Ok(Told { answer: Some(Answer::Changed(1..)), .. })) {
             return;
         }
-        // Half of the time is left to new messages.
+        // Sleep for as long as the batch took, which leaves half of the time to new messages.
         tokio::time::sleep(monotonic() - began).await;
     }
 }
 
-/// Up to when the next command forgets, by the `times` of the oldest tokens. Where small steps have not kept
-/// up, it forgets as many as a command may.
+/// Returns the cut-off time of the next expiry command, given the `times` of the oldest keys. If
+/// small batches have fallen behind, the command expires as many keys as it is allowed to.
 fn step(times: &[Timestamp], before: Timestamp) -> Timestamp {
     match times.get(EXPIRE_STEP - 1) {
         Some(last) if times[0] + 3 * EXPIRE_EVERY > before => Timestamp(last.0 + 1),
@@ -163,11 +166,12 @@ fn step(times: &[Timestamp], before: Timestamp) -> Timestamp {
     }
 }
 
-/// Keeps the logs short. `grown` rings when much has come.
+/// Spawns the task that limits the size of the Raft logs. `grown` is notified after much data has
+/// been appended.
 pub(crate) fn bound_logs(queue: Weak<Queue>, grown: Arc<Notify>) -> JoinHandle<()> {
     tokio::spawn(async move {
         loop {
-            // Either is a reason to look.
+            // Check after either the notification or the timeout.
             let _ = tokio::time::timeout(BOUND_EVERY, grown.notified()).await;
             let Some(queue) = queue.upgrade() else { return };
             queue.bound_logs().await;
@@ -179,7 +183,7 @@ pub(crate) fn bound_logs(queue: Weak<Queue>, grown: Arc<Notify>) -> JoinHandle<(
     })
 }
 
-/// Gives back the room that a backlog had on the disk.
+/// Spawns the task that reclaims the disk space of a delivered backlog.
 pub(crate) fn drop_finished(reader: Reader) -> JoinHandle<()> {
     tokio::spawn(async move {
         loop {
@@ -188,7 +192,8 @@ pub(crate) fn drop_finished(reader: Reader) -> JoinHandle<()> {
                 Ok(()) => {}
                 Err(StoreError::Closed) => return,
                 Err(error) => {
-                    tracing::warn!("Finished messages may keep their room on the disk: {error}.");
+                    tracing::warn!("cannot compact the store, finished messages may keep using disk space: \
+                         {error}");
                 }
             }
         }
@@ -200,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_go_in_small_steps_unless_they_are_few_or_long_overdue() {
+    fn keys_expire_in_small_batches_unless_they_are_few_or_long_overdue() {
         let times: Vec<_> = (1000..).map(Timestamp).take(EXPIRE_STEP).collect();
         let (soon, late) = (times[0] + EXPIRE_EVERY, times[0] + 10 * EXPIRE_EVERY);
         assert_eq!(step(&times, soon), Timestamp(1000 + EXPIRE_STEP as u64));

@@ -1,6 +1,7 @@
-//! Removes replicas from this node's disk that have moved to other nodes.
+//! Garbage collection of replicas: deletes the local data of groups that have moved to other nodes.
 //!
-//! Only partitions: every node keeps the meta group, and the files of accounting are the operator's.
+//! This applies only to partitions. Every node keeps the meta group, and the accounting files
+//! belong to the operator.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,12 +13,12 @@ use tokio::task::JoinHandle;
 
 use crate::queue::Queue;
 
-/// Between looks.
+/// The interval between checks for moved replicas.
 const EVERY: Duration = Duration::from_secs(5);
-/// An answer that takes longer is not waited for.
+/// The timeout of a release request to the leader.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Looks as long as the queue is there.
+/// Spawns the task that checks for moved replicas until the queue is dropped.
 pub(crate) fn follow(queue: &Arc<Queue>) -> JoinHandle<()> {
     tokio::spawn(run(Arc::downgrade(queue)))
 }
@@ -27,7 +28,8 @@ async fn run(queue: Weak<Queue>) {
         tokio::time::sleep(EVERY).await;
         let Some(queue) = queue.upgrade() else { return };
         for group in queue.moved_away() {
-            // Asked before anything is stopped, too: most often it is too early.
+            // Ask once before stopping the replica, because the leader has usually not released it
+            // yet.
             if queue.is_released(group).await {
                 queue.leave(group).await;
             }
@@ -36,7 +38,7 @@ async fn run(queue: Weak<Queue>) {
 }
 
 impl Queue {
-    /// Partitions that have reached other nodes, and of which something is here still.
+    /// Partitions that have finished moving to other nodes but still have data on this node.
     fn moved_away(&self) -> Vec<GroupId> {
         let cluster = Arc::clone(&self.meta.cluster.borrow());
         let elsewhere = |group: &GroupId| {
@@ -48,7 +50,7 @@ impl Queue {
         here.map(|(group, _)| *group).collect()
     }
 
-    /// Says the group's leader that it can do without this node's replica for good?
+    /// Whether the group's leader confirms that it will never need this node's replica again.
     async fn is_released(&self, group: GroupId) -> bool {
         let leader = self.leader_of(group).filter(|leader| *leader != self.node);
         let channel = leader.and_then(|leader| self.peers.channel(leader).ok());
@@ -56,14 +58,14 @@ impl Queue {
         let request = peer::ReleaseRequest { group: group.0, node_id: self.node.0 };
         let mut client = PeerClient::new(channel);
         let asked = tokio::time::timeout(PATIENCE, client.release(request)).await;
-        // A node of an earlier version does not know the question.
+        // An older version does not implement this request, which counts as not released.
         matches!(asked, Ok(Ok(reply)) if reply.get_ref().released)
     }
 
     async fn leave(&self, group: GroupId) {
         let Some(here) = self.groups.get(&group) else { return };
         match here.leave(self.is_released(group)).await {
-            Ok(true) => tracing::info!("{group} has moved to other nodes; its data here is gone"),
+            Ok(true) => tracing::info!("{group} has moved to other nodes; its local data was deleted"),
             Ok(false) => {}
             Err(reason) => self.fatal.report(&reason),
         }

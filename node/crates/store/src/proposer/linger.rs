@@ -1,11 +1,14 @@
-//! Whether the next entry waits for the clients that the last one has answered.
+//! Group commit delay: decides whether the next entry waits for the clients that the previous entry
+//! acknowledged.
 //!
-//! A client sends its next message when it has the `250` of the last one. If the next entry goes at
-//! once, they all just miss it: they wait for that commit and then for their own, and each entry holds
-//! half of them. Where commits are slow it is better to wait for them, as journals of file systems do.
+//! A client sends its next message once it has the `250` for the previous one. If the next entry
+//! starts immediately, all those clients just miss it: they wait for that commit and then for their
+//! own, and each entry serves only half of the clients. If commits are slow, it is better to wait
+//! for them, as file system journals do.
 //!
-//! That pays when they come back, and hardly anybody else comes while their entry is on its way. Mail
-//! that comes at a pace of its own would only be held up, and is waited for less and less.
+//! The delay pays off if the clients do return and few others arrive while their entry is in
+//! flight. Mail that arrives at its own rate would only be held up, so useless delays cause an
+//! exponential back-off.
 
 use std::time::Duration;
 
@@ -16,47 +19,51 @@ use tokio::time::timeout_at;
 
 use super::linger_backoff::Distrust;
 
-/// While commits are quicker, processors would only be idle: they have work for the time of one.
+/// There is no delay if commits are faster than this. The CPUs have enough work for the duration of
+/// such a commit, so a delay would only leave them idle.
 const WORTH: Duration = Duration::from_micros(1500);
-/// Clients are waited for as long as a commit takes, and this: busy processors need that to serve them all.
+/// Clients are awaited for the duration of one commit plus this margin, which busy CPUs need to
+/// serve them all.
 const WAY_BACK: Duration = Duration::from_millis(3);
-/// From here on it is the time of a commit alone. With more, sessions that have time to spare would all be
-/// gathered, too, and then look like those that have none: nobody is left to come late.
+/// The margin does not extend the delay beyond this. A longer delay would also gather sessions that
+/// have idle time; with no late arrivals left, they would be mistaken for saturated sessions.
 const ENOUGH: Duration = Duration::from_millis(6);
-/// No wait is longer.
+/// The maximum delay.
 const LONGEST: Duration = Duration::from_millis(20);
-/// One client of so many is not waited for: some always have something else to do.
+/// One in this many clients is not awaited, because some are always busy with something else.
 const STRAGGLERS: usize = 8;
-/// A wait was in vain if more than one message for so many has missed the entry.
+/// A delay counts as a miss if more than one in this many messages arrived too late for the entry.
 const LATE: usize = 4;
 
-/// What a proposer knows of its clients.
+/// The group commit delay of one proposer.
 #[derive(Default)]
 pub(super) struct Linger {
     clients: Mutex<Clients>,
-    /// Rings when the last one that is waited for is back.
+    /// Notified when the last awaited client has returned.
     back: Notify,
 }
 
 impl Linger {
-    /// So many clients are about to be answered, whose entry `took` so long.
+    /// Records that `clients` clients are about to be acknowledged, and that their commit took
+    /// `took`.
     pub(super) fn answered(&self, clients: usize, took: Duration) {
         self.clients.lock().answered(monotonic(), clients, took);
     }
 
-    /// A client has brought a message.
+    /// Records that a client has submitted a message.
     pub(super) fn came(&self) {
         if self.clients.lock().came() {
             self.back.notify_waiters();
         }
     }
 
-    /// Waits for those who were answered, if that is worth it. The entry has `room` for so many.
+    /// Waits for the acknowledged clients to return, if that is worthwhile. `room` is the number of
+    /// commands that still fit into the entry.
     pub(super) async fn wait(&self, room: usize) {
-        // From here on it hears the ring.
+        // Register first, so that no notification from here on is missed.
         let back = self.back.notified();
         let Some(until) = self.clients.lock().wait(monotonic(), room) else { return };
-        // What has come of it is in the state.
+        // The result is ignored: the state records whether the clients returned.
         let _ = timeout_at(until.into(), back).await;
         self.clients.lock().waited();
     }
@@ -64,12 +71,12 @@ impl Linger {
 
 #[derive(Clone, Copy, Debug, Default)]
 enum State {
-    /// Nobody is expected.
+    /// No client is expected.
     #[default]
     Idle,
-    /// So many are not back yet. They may come until then.
+    /// This many clients have not returned yet; they are awaited until `until`.
     Away { clients: usize, until: Instant },
-    /// They were waited for and came. So many have come since.
+    /// The awaited clients have returned; `late` more messages have arrived since.
     Gathered { late: usize },
 }
 
@@ -88,7 +95,8 @@ impl Clients {
             State::Gathered { .. } => self.distrust.paid(),
             State::Idle | State::Away { .. } => {}
         }
-        // One slow commit says nothing of the next one.
+        // Use the faster of the last two commits, because a single slow commit does not predict the
+        // next.
         let usual = took.min(std::mem::replace(&mut self.took, took));
         self.state = if usual < WORTH {
             State::Idle
@@ -98,7 +106,7 @@ impl Clients {
         };
     }
 
-    /// True for the last one that is expected.
+    /// Records an arrival and returns true if it was the last one expected.
     const fn came(&mut self) -> bool {
         match &mut self.state {
             State::Idle | State::Away { clients: 0, .. } => false,
@@ -113,10 +121,10 @@ impl Clients {
         }
     }
 
-    /// Until when the next entry waits.
+    /// Returns the deadline until which the next entry waits, or `None` if it does not wait.
     fn wait(&mut self, now: Instant, room: usize) -> Option<Instant> {
         let State::Away { clients, until } = std::mem::take(&mut self.state) else { return None };
-        // Where the entry will be full, others have to wait anyway.
+        // Do not wait if the entry will be full, because some clients would miss it anyway.
         if clients == 0 || clients > room || until <= now || !self.distrust.allows() {
             return None;
         }

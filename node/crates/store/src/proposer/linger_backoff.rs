@@ -1,33 +1,34 @@
-//! Waiting for others before a commit is a bet. After bets that are lost, fewer and fewer are made.
+//! Exponential back-off for group commit delays. When a delay gathers no further writes, the next
+//! opportunities to delay are skipped: four times as many after each miss, up to 256.
 
-/// After each wait in vain, so many times more chances are let pass than after the one before.
+/// The factor by which the number of skipped opportunities grows after each useless delay.
 const GROWTH: u32 = 4;
-/// Chances that are let pass before there is another try, at most.
+/// The maximum number of opportunities skipped before a delay is tried again.
 const PAUSE_MAX: u32 = 256;
 
-/// What has come of the last waits.
+/// The back-off state, derived from the results of recent delays.
 #[derive(Debug, Default)]
 pub(crate) struct Distrust {
-    /// Chances that are still let pass.
+    /// The number of opportunities that remain to be skipped.
     pause: u32,
-    /// How many will be after the next wait in vain.
+    /// The number of opportunities to skip after the next useless delay.
     next_pause: u32,
 }
 
 impl Distrust {
-    /// There is a chance to wait. Is it taken?
+    /// Consumes one opportunity to delay and returns whether to use it.
     pub(crate) const fn allows(&mut self) -> bool {
         let allows = self.pause == 0;
         self.pause = self.pause.saturating_sub(1);
         allows
     }
 
-    /// A wait has paid.
+    /// Records that a delay gathered further writes.
     pub(crate) const fn paid(&mut self) {
         self.next_pause /= 2;
     }
 
-    /// A wait was in vain.
+    /// Records that a delay gathered nothing.
     pub(crate) fn in_vain(&mut self) {
         self.pause = self.next_pause;
         self.next_pause = (self.next_pause.max(1) * GROWTH).min(PAUSE_MAX);

@@ -1,9 +1,9 @@
-//! Clocks of other nodes, as heartbeats tell them.
+//! Clock skew detection, from the timestamps in heartbeats.
 //!
-//! What the meta group knows begins and ends for all nodes at once, at the times of its entries. Were a
-//! leader's clock a year ahead, credentials that were taken back would be forgotten as long as they
-//! still open a door, and what is counted by days or replaced weekly would stand still for a year. So such
-//! a leader goes by the clocks of most nodes.
+//! State in the meta group starts and expires for all nodes by the timestamps of its entries. If a
+//! leader's clock were a year ahead, revocations would be deleted while the revoked certificates
+//! were still valid, and daily counters and weekly rotations would stall for a year. A leader with
+//! such a clock therefore uses the time of the majority of nodes.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,35 +13,35 @@ use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::NodeId;
 use parking_lot::Mutex;
 
-/// Clocks that differ by no more are good enough.
+/// The largest clock skew that is tolerated.
 const APART: Duration = Duration::from_secs(300);
-/// A clock that was told of longer ago does not count.
+/// A peer's clock reading older than this is ignored.
 const RECENT: Duration = Duration::from_secs(60);
 
-/// What the clocks of other nodes said last, and when that was.
+/// The latest clock reading of each other node, and when it was received.
 #[derive(Debug, Default)]
 pub(crate) struct Clocks {
     told: Mutex<BTreeMap<NodeId, (Timestamp, Instant)>>,
-    /// The log has been told that the clock of this node is wrong.
+    /// Whether this node's clock is currently considered wrong, so that only changes are logged.
     is_wrong: AtomicBool,
 }
 
 impl Clocks {
-    /// A node has told its time. Earlier versions tell none.
+    /// Records the time reported by a node. Older versions report none (zero).
     pub(crate) fn hear(&self, node: NodeId, time: Timestamp) {
         if time != Timestamp::default() {
             self.told.lock().insert(node, (time, monotonic()));
         }
     }
 
-    /// The time by the clock of this node, or by those of most nodes if that is far off.
+    /// The current time by this node's clock, or by the majority's if the local clock is far off.
     pub(crate) fn now(&self) -> Timestamp {
         let own = Timestamp::now();
         let most = self.most(own, monotonic());
         let is_wrong = most.since(own).max(own.since(most)) > APART;
         if self.is_wrong.swap(is_wrong, Ordering::Relaxed) != is_wrong {
             if is_wrong {
-                tracing::warn!("the clock of this node is wrong: for most others it is {most}");
+                tracing::warn!("the clock of this node is wrong: the time on most other nodes is {most}");
             } else {
                 tracing::info!("the clock of this node is right again");
             }
@@ -49,7 +49,8 @@ impl Clocks {
         if is_wrong { most } else { own }
     }
 
-    /// What most clocks say, this node's among them. Where they are divided it is right.
+    /// The median of all clocks, including the local one. With an even split, the value closest to
+    /// the local clock wins.
     fn most(&self, own: Timestamp, now: Instant) -> Timestamp {
         let told = self.told.lock();
         let ago = told.values().map(|(time, at)| (*time, now.saturating_duration_since(*at)));
@@ -65,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn most_clocks_are_right_and_in_doubt_the_own_one() {
+    fn the_median_clock_wins_and_a_tie_favours_the_local_one() {
         let now = monotonic();
         for (own, others, expected) in [
             (900, &[][..], 900),
@@ -83,7 +84,7 @@ mod tests {
             }
             assert_eq!(clocks.most(Timestamp(own), now), Timestamp(expected), "{own} {others:?}");
             let later = clocks.most(Timestamp(own), now + RECENT);
-            assert_eq!(later, Timestamp(own), "nobody was heard lately");
+            assert_eq!(later, Timestamp(own), "all readings are stale");
         }
     }
 }

@@ -1,8 +1,9 @@
-//! When other members are told what is committed.
+//! Rate limiting of commit index propagation to followers.
 //!
-//! Raft tells them of each commit at once: as many requests again as there are entries, and each
-//! entry is applied for itself. They need it to apply what they have, and nobody waits for that, so
-//! under load commits are told a few times a second, along with entries where there are any.
+//! openraft announces every commit immediately, which doubles the number of requests and makes
+//! followers apply each entry separately. Followers need the commit index only to apply their
+//! entries, and no client waits for that. Under load it is therefore sent only a few times a
+//! second, piggybacked on entries where possible.
 
 use std::time::Duration;
 
@@ -13,27 +14,28 @@ use tokio::time::{Instant, timeout_at};
 use super::TypeConfig;
 use super::convert::RaftLogId;
 
-/// Between two commits that are told.
+/// The minimum interval between two updates of the commit index.
 const APART: Duration = Duration::from_millis(50);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
-/// What goes to one member.
+/// The rate limiter for the requests to one follower.
 struct Telling<S> {
     input: S,
     told: Option<RaftLogId>,
-    /// When the next commit may be told.
+    /// The earliest time for the next update of the commit index.
     next: Instant,
-    /// Tells the latest commit if no entries come to go along with it.
+    /// An empty request with the latest commit index, sent if no entries arrive to carry it.
     notice: Option<Request>,
 }
 
-/// The same requests, with fewer commits.
+/// Wraps a stream of append requests so that the commit index is updated less often.
 pub(super) fn seldom<S>(input: S) -> impl Stream<Item = Request> + Send + 'static
 where
     S: Stream<Item = Request> + Send + Unpin + 'static,
 {
-    // It may end while a commit is held back, and is asked once more after that has been told.
+    // The input may end while an update is held back, and is then polled again after that update
+    // was sent.
     let input = input.fuse();
     let telling = Telling { input, told: None, next: Instant::now(), notice: None };
     stream::unfold(telling, |mut telling| async move {
@@ -49,7 +51,7 @@ impl<S: Stream<Item = Request> + Unpin> Telling<S> {
                 None => self.input.next().await?,
                 Some(_) => match timeout_at(self.next, self.input.next()).await {
                     Ok(Some(request)) => request,
-                    // Time is up, or nothing more will come.
+                    // The interval has passed or the input has ended: send the pending update.
                     Ok(None) | Err(_) => return self.notice.take().map(|notice| self.tell(notice)),
                 },
             };
@@ -72,7 +74,7 @@ impl<S: Stream<Item = Request> + Unpin> Telling<S> {
         request
     }
 
-    /// Keeps the commit for later, and gives the entries, if there are any.
+    /// Holds back the request's commit index for later, and returns the request if it has entries.
     fn hold_back(&mut self, mut request: Request) -> Option<Request> {
         let last = request.entries.last().map(|entry| entry.log_id);
         self.notice = Some(Request {
@@ -106,8 +108,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_end_amid_a_held_commit_is_met_once() {
-        // It panics when it is polled after its end, as the one of openraft does.
+    async fn the_input_is_not_polled_after_it_ends_during_a_held_commit() {
+        // This stream panics if it is polled after its end, as openraft's does.
         let input =
             stream::unfold(1, |n| async move { (n < 3).then(|| (request(None, n), n + 1)) });
         let sent: Vec<_> = seldom(Box::pin(input)).collect().await;
@@ -115,7 +117,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_commit_is_told_at_once_after_a_while_and_else_a_little_later() {
+    async fn a_commit_is_sent_immediately_after_a_pause_and_delayed_otherwise() {
         let at_once =
             [request(Some(2), 1), request(None, 2), request(Some(3), 2), request(None, 3)];
         let later = stream::once(Box::pin(async move {

@@ -1,4 +1,4 @@
-//! Between openraft's values and ours.
+//! Conversions between openraft's types and the store's own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -93,7 +93,7 @@ pub(super) fn raft_entry(entry: &LogEntry) -> io::Result<Entry> {
     Ok(Entry::new(raft_log_id(entry.id), payload))
 }
 
-/// What a state was applied to, as openraft asks for it.
+/// Converts a stored applied position into openraft's last applied log id and membership.
 pub(super) fn raft_applied(
     applied: Option<&proto::Applied>,
 ) -> io::Result<(Option<RaftLogId>, RaftStoredMembership)> {
@@ -120,7 +120,7 @@ pub(super) fn applied(meta: &RaftSnapshotMeta) -> proto::Applied {
             log_id: meta.last_membership.log_id().as_ref().map(id),
             membership: Some(membership(meta.last_membership.membership())),
         }),
-        // openraft does not know it: it is noted beside its metadata.
+        // openraft's metadata has no format field; the format is recorded separately.
         format: 0,
     }
 }

@@ -1,4 +1,4 @@
-//! One Raft group, as the rest of the queue sees it.
+//! One Raft group: a wrapper around openraft for the rest of the queue.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,23 +37,25 @@ use crate::db::log::GroupLog;
 use crate::db::reader::Reader;
 use crate::db::staging::Staged;
 
-/// A leader stops sending this long before another node could lead.
+/// The safety margin of the leader lease: a leader stops sending mail this long before another node
+/// could be elected.
 const LEASE_MARGIN: Duration = Duration::from_millis(200);
 
-/// How long a snapshot is waited for. It is a view of the database, and copies nothing.
+/// How long to wait for a snapshot to be built. A snapshot is only a view of the database and
+/// copies nothing.
 const COVERED: Duration = Duration::from_secs(1);
 
-/// How long a purge is waited for.
+/// How long to wait for a purge to complete.
 const GONE: Duration = Duration::from_millis(100);
 
-/// How long members wait for each other, in milliseconds.
+/// Raft's heartbeat and election timing, in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// Between heartbeats.
+    /// The heartbeat interval.
     pub heartbeat_ms: u64,
-    /// Least time without a leader before an election.
+    /// The minimum election timeout.
     pub election_min_ms: u64,
-    /// Most time without a leader before an election; also the leader's lease.
+    /// The maximum election timeout, which is also the length of the leader lease.
     pub election_max_ms: u64,
 }
 
@@ -66,7 +68,7 @@ impl Default for Timing {
 /// Why a proposal was not committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProposeError {
-    /// This node does not lead, or not in the term asked for. Nothing was stored.
+    /// This node is not the leader, or not in the required term. Nothing was stored.
     NotLeader,
     /// Another leader's log replaced the entry. It may have been committed nevertheless.
     Discarded,
@@ -74,7 +76,7 @@ pub(crate) enum ProposeError {
     Stopped,
 }
 
-/// What a group is made from, and made again from after its core has failed.
+/// The dependencies of a group, kept so that its Raft core can be restarted after a failure.
 pub(crate) struct Parts {
     pub group: GroupId,
     pub node: NodeId,
@@ -84,26 +86,26 @@ pub(crate) struct Parts {
     pub reader: Reader,
     pub database: Arc<Database>,
     pub peers: Arc<dyn Peers>,
-    /// The way for heartbeats, shared by all groups.
+    /// The heartbeat batcher, shared by all groups.
     pub beats: Arc<Beats>,
-    /// Told when this node begins and ceases to lead the group.
+    /// Notified when this node gains or loses leadership of the group.
     pub index: Arc<Index>,
     pub fatal: FatalHook,
 }
 
 pub(super) type GroupRaft = Raft<TypeConfig, StateAdapter>;
 
-/// A running group.
+/// A running Raft group.
 pub(crate) struct Group {
     pub(super) parts: Parts,
     lease: Duration,
     core: RwLock<Core>,
-    /// When the leader was last heard.
+    /// When the leader was last heard from.
     heard: Mutex<Option<Moment>>,
     pub(super) stopping: AtomicBool,
 }
 
-/// Raft at work; replaced as a whole when it has failed.
+/// The running openraft instance; replaced as a whole if it fails.
 pub(super) struct Core {
     pub(super) raft: GroupRaft,
     metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
@@ -111,14 +113,14 @@ pub(super) struct Core {
     started: Moment,
 }
 
-/// A proposal on its way. Keep it until it is applied.
+/// A proposal in flight. It must be kept until the entry is applied.
 pub(crate) struct Proposed {
     commit: OneshotReceiverOf<TypeConfig, RaftLogId>,
     complete: OneshotReceiverOf<TypeConfig, ClientWriteResult<TypeConfig>>,
 }
 
 impl Proposed {
-    /// Waits until a majority has the entry on stable storage. To be called once; after an error
+    /// Waits until a quorum has the entry on stable storage. Call it only once; after an error
     /// there is nothing more to wait for.
     pub(crate) async fn committed(&mut self) -> Result<LogId, ProposeError> {
         match (&mut self.commit).await {
@@ -157,12 +159,12 @@ impl Group {
         Ok(group)
     }
 
-    /// The leader has just been heard.
+    /// Records that the leader was just heard from.
     pub(super) fn hear(&self) {
         *self.heard.lock() = Some(monotonic());
     }
 
-    /// When the leader was last heard.
+    /// When the leader was last heard from.
     pub(crate) fn heard(&self) -> Option<Moment> {
         *self.heard.lock()
     }
@@ -174,12 +176,12 @@ impl Group {
             && self.core.read().started.elapsed() + LEASE_MARGIN < self.lease
     }
 
-    /// Raft as it is at work now.
+    /// A handle to the current openraft instance.
     pub(super) fn raft(&self) -> GroupRaft {
         self.core.read().raft.clone()
     }
 
-    /// Puts a new core in the place of one that has failed.
+    /// Replaces the Raft core and returns the old one.
     pub(super) fn replace(&self, core: Core) -> Core {
         std::mem::replace(&mut self.core.write(), core)
     }
@@ -188,7 +190,7 @@ impl Group {
         self.core.write().watch.take()
     }
 
-    /// Writes a snapshot that arrives from another node beside the current state.
+    /// Stages an incoming snapshot: writes it alongside the current state.
     pub(super) async fn stage(
         &self,
         format: u32,
@@ -202,7 +204,7 @@ impl Group {
         snapshot_recv::stage(frames, format, applier, database).await
     }
 
-    /// Its number.
+    /// The group's id.
     pub(crate) const fn id(&self) -> GroupId {
         self.parts.group
     }
@@ -222,19 +224,21 @@ impl Group {
         &self.parts.reader
     }
 
-    /// Clocks of other nodes.
+    /// The clocks of other nodes.
     pub(crate) fn clocks(&self) -> &Clocks {
         &self.parts.beats.clocks
     }
 
-    /// The time for its entries.
+    /// The timestamp to put into this group's entries.
     pub(crate) fn now(&self) -> Timestamp {
-        // Partitions hold it against the clock of their leader alone.
+        // Partitions use the local clock, because their times are compared only with the leader's
+        // clock.
         if self.id() == GroupId::META { self.clocks().now() } else { Timestamp::now() }
     }
 
-    /// Elects this node at once where it is the only voter; true if it is. A group without members
-    /// gets this node as its only one, if it may found a cluster.
+    /// Starts an election immediately if this node is the only voter, and returns whether it is. If
+    /// `founder` is true, a group without members is bootstrapped with this node as its only
+    /// member.
     pub(crate) async fn begin(&self, founder: bool) -> Result<bool, String> {
         let text = |e: &dyn std::fmt::Display| format!("group {}: {e}", self.id());
         let raft = self.raft();
@@ -257,21 +261,22 @@ impl Group {
         let members = std::collections::BTreeMap::from([(node, BasicNode::default())]);
         match raft.initialize(members).await {
             Ok(()) => Ok(true),
-            // It has voted: that is all that is left of a replica that moved to other nodes.
+            // The group has a stored vote, which is all that remains of a replica that moved to
+            // other nodes.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(false),
             Err(error) => Err(text(&error)),
         }
     }
 
-    /// Waits until all that was committed before the start is applied.
+    /// Waits until all entries committed before startup are applied.
     pub(crate) async fn recovered(&self, timeout: Duration) -> Result<(), String> {
         let raft = self.raft();
         let recovered = raft.wait_for_recovery(Some(timeout)).await;
         recovered.map(drop).map_err(|e| format!("group {}: {e}", self.id()))
     }
 
-    /// Does this node lead in `term`, and would no other node lead yet if this one were cut off?
-    /// Asked twice for each message that is sent.
+    /// Whether this node is the leader in `term` and holds a valid lease, so that no other node
+    /// could be leader yet even if this one were cut off. Called twice for each message sent.
     pub(crate) fn may_send(&self, term: u64) -> bool {
         let (core, me) = (self.core.read(), self.parts.node.0);
         let metrics = core.metrics.borrow_watched();
@@ -279,7 +284,7 @@ impl Group {
             return false;
         }
         let voters = metrics.membership_config.membership().get_joint_config();
-        // A majority of one needs no acknowledgement.
+        // A single voter is its own quorum and needs no acknowledgement.
         if voters.iter().flatten().all(|voter| *voter == me) {
             return true;
         }
@@ -289,8 +294,8 @@ impl Group {
         })
     }
 
-    /// Proposes an entry; with a term, only as the leader of that term. Entries are in the log in
-    /// the order of these calls.
+    /// Proposes an entry; if `term` is given, only as the leader of that term. Entries are appended
+    /// in the order of the calls.
     pub(crate) async fn propose(
         &self,
         term: Option<u64>,
@@ -309,27 +314,28 @@ impl Group {
         Ok(Proposed { commit, complete })
     }
 
-    /// Removes entries from the front of the log: those that all members have, and those that take
-    /// more than `limit_bytes` of disk. Gives up to which one they will go, if any.
+    /// Purges the front of the log: entries that all members have, and entries beyond `limit_bytes`
+    /// of disk space. Returns the index up to which the purge was started, if any.
     pub(crate) async fn bound_log(&self, limit_bytes: u64) -> Option<u64> {
         let raft = self.raft();
-        // Much may have come since the last look.
+        // Refresh the replicas' progress, which may have advanced a lot since the last tick.
         self.note_progress(&raft.metrics().borrow_watched());
         let upto = self.parts.log.dispensable(limit_bytes)?;
         let trigger = raft.trigger();
-        // Raft removes what a snapshot covers. A group that has stopped needs no bound, and what is
-        // not covered in time goes the next time.
+        // Raft purges only entries that a snapshot covers. Errors are ignored: a stopped group
+        // needs no purge, and entries not covered in time are purged next time.
         let _ = trigger.snapshot().await;
         let covered = |index: Option<u64>| index >= Some(upto);
         let wait = raft.wait(Some(COVERED));
         let snapshot = wait.metrics(|m| covered(m.snapshot.map(|id| id.index())), "a snapshot");
         let _ = snapshot.await;
-        // Raft keeps what may be on its way to somebody, however long that takes.
+        // Raft would keep entries that are in flight to a replica indefinitely, so release them
+        // explicitly.
         self.parts.log.give_up(upto);
         trigger.purge_log(upto).await.ok().map(|()| upto)
     }
 
-    /// Waits until entries up to this one are gone with their bodies, but not for long.
+    /// Waits briefly until the entries up to `upto` and their bodies are deleted.
     pub(crate) async fn bounded(&self, upto: u64) {
         let gone = async {
             let is_purged = |index: Option<u64>| index >= Some(upto);
@@ -337,18 +343,18 @@ impl Group {
             wait.metrics(|m| is_purged(m.purged.map(|id| id.index())), "a purge").await.ok()?;
             self.parts.applier.caught_up().await.ok()
         };
-        // What is still there then is written to a file, and goes later.
+        // Bodies that remain after the timeout are flushed to a file and deleted later.
         let _ = tokio::time::timeout(GONE, gone).await;
     }
 
-    /// Stops the group. It does not hand over leadership.
+    /// Stops the group without transferring leadership.
     pub(crate) async fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
         if let Err(error) = self.raft().shutdown().await {
-            tracing::error!("Group {} did not stop cleanly: {error}", self.id());
+            tracing::error!("group {} did not stop cleanly: {error}", self.id());
         }
-        // Not before: a node that led when it was stopped last asks whether it leads again until
-        // somebody answers, or the core has ended.
+        // Close the watch only after the shutdown: a node that was leader at its last stop keeps
+        // trying to confirm its leadership until a peer answers or the core has stopped.
         if let Some(mut watch) = self.take_watch() {
             watch.close().await;
         }
@@ -356,7 +362,7 @@ impl Group {
 }
 
 impl Core {
-    /// Starts Raft on what the store has.
+    /// Starts openraft on the stored log and state.
     pub(super) async fn start(parts: &Parts) -> Result<Self, String> {
         let id = parts.group;
         let text = |e: &dyn std::fmt::Display| format!("group {id}: {e}");
@@ -385,7 +391,7 @@ impl Core {
 fn refused(error: &ClientWriteError<TypeConfig>) -> ProposeError {
     match error {
         ClientWriteError::LogEntryDiscarded(_) => ProposeError::Discarded,
-        // The last two belong to changes of members and are never the answer to an entry.
+        // The last two errors belong to membership changes and never occur for a normal entry.
         ClientWriteError::ForwardToLeader(_)
         | ClientWriteError::ChangeMembershipError(_)
         | ClientWriteError::PreconditionFailed(_) => ProposeError::NotLeader,
@@ -396,12 +402,13 @@ fn config(group: GroupId, timing: Timing) -> Config {
     Config {
         cluster_name: group.to_string(),
         heartbeat_interval: timing.heartbeat_ms,
-        // Entries on their way say as much as a heartbeat.
+        // Replicating entries already serves as a heartbeat.
         heartbeat_min_interval: Some(timing.heartbeat_ms),
         election_timeout_min: timing.election_min_ms,
         election_timeout_max: timing.election_max_ms,
         enable_pre_vote: Some(true),
-        // A leader that comes back has lost what it had applied and not synced.
+        // A restarted leader has lost the changes that it had applied but not synced, so it must be
+        // elected again.
         enable_leader_restore: Some(false),
         broadcast_submitted_on_append: Some(true),
         max_payload_entries: 512,
@@ -410,13 +417,15 @@ fn config(group: GroupId, timing: Timing) -> Config {
         api_batch_capacity: 1024,
         api_batch_linger_ms: 0,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(20_000),
-        // The log is purged by its size, in `bound_log`: Raft alone does not know who is catching up.
+        // The log is purged by size in `bound_log`, because openraft alone does not know which
+        // replicas are catching up.
         max_in_snapshot_log_to_keep: u64::MAX,
         purge_batch_size: 4096,
         quorum_loss_probe_interval: None,
-        // A replica that has lost entries is filled again; `rejoin` keeps it from voting meanwhile.
+        // A replica that has lost entries is refilled; the rejoin protocol keeps it from voting
+        // meanwhile.
         allow_log_reversion: Some(true),
-        // For its feature `runtime-stats`, which is off.
+        // Only used by openraft's `runtime-stats` feature, which is disabled.
         log_stage_capacity: Some(1),
         ..Config::default()
     }

@@ -1,7 +1,8 @@
-//! Heartbeats of all groups to one node, in one message.
+//! Heartbeat coalescing: the heartbeats of all groups to one node travel in a single RPC.
 //!
-//! Groups are told to beat at the same moment ([`super::pace`]); what they have to say to a node is
-//! gathered for a moment and goes as one call. Each is answered when its own group answers.
+//! All groups are triggered to send their heartbeats at the same moment. Those for the same node
+//! are collected briefly and sent in one call. Each reply is returned as soon as its own group has
+//! answered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,14 +20,14 @@ use tonic::{Code, Status};
 
 use super::clock_skew::Clocks;
 
-/// How long the first one waits for the others.
+/// How long the first heartbeat waits for those of other groups.
 const GATHER: Duration = Duration::from_millis(3);
-/// Answers that take longer are not waited for; Raft has given up long before.
+/// The timeout of the combined call; Raft's own timeout is much shorter.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Heartbeats on their way. One per group and node at a time.
+/// Collects outgoing heartbeats, at most one per group and node at a time.
 pub(crate) struct Beats {
-    /// Each side tells its time.
+    /// The clocks of other nodes. Both sides include their time in heartbeat messages.
     pub(super) clocks: Clocks,
     peers: Arc<dyn Peers>,
     waiting: Mutex<BTreeMap<NodeId, Vec<Beat>>>,
@@ -38,7 +39,7 @@ struct Beat {
 }
 
 impl Beats {
-    /// Nothing is on its way.
+    /// Creates a batcher with no pending heartbeats.
     pub(crate) fn new(peers: Arc<dyn Peers>) -> Arc<Self> {
         Arc::new(Self { clocks: Clocks::default(), peers, waiting: Mutex::default() })
     }
@@ -67,7 +68,8 @@ impl Beats {
         answered.await.unwrap_or_else(|_| Err(Status::unavailable("no answer")))
     }
 
-    /// One call. A heartbeat that is not answered is dropped, which its sender hears.
+    /// Sends a batch in one RPC. For a heartbeat that gets no reply, the channel is dropped, which
+    /// its sender sees as an error.
     async fn call(&self, node: NodeId, beats: Vec<Beat>) {
         let (requests, mut answers): (Vec<_>, Vec<_>) =
             beats.into_iter().map(|beat| (beat.request, Some(beat.answer))).unzip();
@@ -79,7 +81,7 @@ impl Beats {
         let request = peer::BeatRequest { beats: requests.clone(), time_ms: Timestamp::now().0 };
         let mut replies = match client.beat(request).await {
             Ok(replies) => replies.into_inner(),
-            // A node of a version that does not know the call.
+            // The peer runs an older version without batched heartbeats.
             Err(status) if status.code() == Code::Unimplemented => {
                 return one_by_one(&client, requests, answers).await;
             }
@@ -90,7 +92,7 @@ impl Beats {
                 Ok(Some(peer::BeatReply { index, reply: Some(reply), time_ms })) => {
                     self.clocks.hear(node, Timestamp(time_ms));
                     let answer = answers.get_mut(index as usize).and_then(Option::take);
-                    // Who does not wait any more has given up.
+                    // The send fails if the caller has already timed out.
                     let _ = answer.map(|answer| answer.send(Ok(reply)));
                 }
                 Ok(Some(_)) => {}

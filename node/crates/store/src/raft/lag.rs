@@ -1,45 +1,48 @@
-//! When a replica is too far behind to be sent entries.
+//! Follower lag: detects when a replica is too far behind to be sent log entries.
 //!
-//! Raft removes nothing from a log that may be on its way to somebody. A replica that is slower than mail
-//! comes in, or whose disk does not answer, would keep on the disk of its leader all that it lacks. So
-//! its stream ends when the log has given that up: a snapshot takes the place of entries.
+//! openraft does not purge entries that may still be in flight to a follower. A replica that is
+//! slower than the incoming mail, or whose disk hangs, would therefore pin everything that it lacks
+//! on the leader's disk. So its replication stream is ended when it lacks entries that the log has
+//! released for purging, and it gets a snapshot instead.
 
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// What was given up a moment ago is mostly on its way.
+/// The grace period for a replica to receive released entries. Entries that were only just released
+/// are usually already in flight.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// How far a replica has the log.
+/// Tracks how far a replica's log lags behind the entries released for purging.
 pub(super) struct Behind {
-    /// It has the entries up to this one.
+    /// The index up to which the replica has the log.
     upto: u64,
-    /// Those up to this one are kept for nobody.
+    /// The index up to which the log is no longer retained for any replica.
     given_up: watch::Receiver<u64>,
-    /// Up to where it lacked them, and when it should have them.
+    /// If the replica lacks released entries: the index that it must reach, and the deadline for
+    /// that.
     lacks: Option<(u64, Instant)>,
 }
 
 impl Behind {
-    /// It has the entries up to this one.
+    /// Starts tracking a replica that has the log up to `upto`.
     pub(super) const fn new(upto: u64, given_up: watch::Receiver<u64>) -> Self {
         Self { upto, given_up, lacks: None }
     }
 
-    /// It has some more.
+    /// Records that the replica has the log up to `upto`.
     pub(super) fn has(&mut self, upto: u64) {
         self.upto = self.upto.max(upto);
         self.lacks = self.lacks.filter(|(lacks, _)| *lacks > self.upto);
     }
 
-    /// Resolves when it has lacked for too long what is kept for nobody.
+    /// Resolves when the replica has lacked released entries for longer than the grace period.
     pub(super) async fn too_far(&mut self) {
         if self.lacks.is_none() {
             let upto = self.upto;
             let given_up = self.given_up.wait_for(|given_up| *given_up > upto).await.map(|to| *to);
-            // A log that is gone gives nothing up.
+            // If the log was dropped, it releases no more entries.
             let Ok(given_up) = given_up else { return std::future::pending().await };
             self.lacks = Some((given_up, Instant::now() + GRACE));
         }
@@ -56,7 +59,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_replica_gets_what_was_given_up_if_it_takes_it_soon() {
+    async fn a_replica_has_a_grace_period_to_receive_released_entries() {
         let log = watch::Sender::new(5);
         let mut behind = Behind::new(5, log.subscribe());
         assert!(behind.too_far().now_or_never().is_none() && behind.lacks.is_none());
@@ -65,7 +68,7 @@ mod tests {
         behind.has(8);
         let since = behind.lacks;
         assert!(since.is_some() && behind.too_far().now_or_never().is_none());
-        assert_eq!(behind.lacks, since, "its time goes on while it gets some");
+        assert_eq!(behind.lacks, since, "partial progress does not extend the deadline");
         behind.has(9);
         assert_eq!(behind.lacks, None);
         log.send_replace(10);

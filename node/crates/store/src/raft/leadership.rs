@@ -1,4 +1,4 @@
-//! When this node begins and ceases to lead a group.
+//! Leadership tracking: reports when this node gains or loses leadership of a group.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use super::TypeConfig;
 use super::convert::log_id;
 use super::group::GroupRaft;
 
-/// A wait between tries to confirm a new leadership.
+/// The delay between attempts to confirm a new leadership.
 const CONFIRM_EVERY: Duration = Duration::from_millis(20);
 
-/// Tells `index` when this node begins and ceases to lead.
+/// Notifies `index` when this node gains or loses leadership.
 pub(super) fn watch(
     raft: &GroupRaft,
     group: GroupId,
@@ -40,8 +40,8 @@ pub(super) fn watch(
     )
 }
 
-/// Waits until the new leader has applied all that earlier leaders committed; false when it is
-/// not the leader any more.
+/// Waits until the new leader has applied everything that earlier leaders committed. Returns false
+/// if it loses leadership first.
 async fn confirmed(raft: &GroupRaft, term: u64) -> bool {
     loop {
         match raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
@@ -57,8 +57,8 @@ async fn confirmed(raft: &GroupRaft, term: u64) -> bool {
     }
 }
 
-/// True once an entry of this term is applied: the leader's first entry stands after all that was
-/// in the log before, which a restarted node may not know to be committed until then.
+/// True once an entry of this term is applied. The leader's first entry follows all earlier
+/// entries, which a restarted node may not know to be committed until then.
 fn has_applied_own_term(raft: &GroupRaft, term: u64) -> bool {
     let metrics = raft.metrics();
     let applied = metrics.borrow_watched().last_applied;

@@ -1,4 +1,4 @@
-//! The log of a group as openraft sees it.
+//! The adapter that implements openraft's log storage on a group's log.
 
 use std::fmt::Debug;
 use std::io;
@@ -21,7 +21,7 @@ use super::convert::{
 use crate::db::applier::Applier;
 use crate::db::log::GroupLog;
 
-/// Bytes that one read of a replication or apply task takes into memory.
+/// The maximum number of bytes that one read for replication or apply loads into memory.
 const READ_BYTES: usize = 4 << 20;
 
 /// Reads and writes the log of a group.
@@ -59,7 +59,7 @@ impl LogAdapter {
         self.log.vote().as_ref().map(raft_vote)
     }
 
-    /// Fails when `leader` is not the committed leader any more: the log may then be truncated.
+    /// Fails if `leader` is no longer the committed leader, because the log may then be truncated.
     fn check_leader(
         &self,
         leader: LeaderIdOf<TypeConfig>,
@@ -71,7 +71,7 @@ impl LogAdapter {
         Err(LeaderChanged::new(leader, vote).into())
     }
 
-    /// Entries of `range`, read piece by piece.
+    /// Streams the entries of `range` in batches of limited size.
     fn pieces(&self, range: Range<u64>) -> impl Stream<Item = io::Result<Vec<Entry>>> + use<> {
         stream::try_unfold((self.clone(), range), |(log, range)| async move {
             if range.is_empty() {
@@ -189,7 +189,8 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
     }
 
     async fn purge(&mut self, upto: RaftLogId) -> Result<(), io::Error> {
-        // The state could not be made again from a log without them.
+        // Write the state out first: once these entries are purged, it cannot be rebuilt from the
+        // log.
         self.applier.written(upto.index()).await.map_err(io_error)?;
         self.log.purge(log_id(&upto)).await.map_err(io_error)?;
         self.applier.sweep();

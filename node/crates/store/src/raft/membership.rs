@@ -1,8 +1,8 @@
-//! Who belongs to a group, and how it changes.
+//! Raft membership changes, and status queries for a group.
 //!
-//! Only the leader changes members, one step at a time: a new replica follows first, and votes
-//! when it has the log. Each step looks at the members as they are, so that a change that was
-//! interrupted is taken up by whoever leads next.
+//! Only the leader changes the membership, one step at a time: a new replica joins as a learner and
+//! becomes a voter once it has caught up. Each step starts from the current membership, so the next
+//! leader can resume an interrupted change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,13 +22,15 @@ use openraft::{ChangeMembers, Instant as _, RaftMetrics};
 use super::TypeConfig;
 use super::group::Group;
 
-/// A replica that lacks more entries does not vote yet, and is not made the leader.
+/// A replica that lacks more entries than this is not promoted to voter or chosen as the next
+/// leader.
 const LAG: u64 = 200;
-/// A replica that has not been heard of for longer does not vote yet, and is not made the leader.
+/// A replica that has been silent for longer than this is not promoted to voter or chosen as the
+/// next leader.
 const SILENCE: Duration = Duration::from_secs(1);
-/// For one that has not been heard of for longer the log is not kept: it is away, and catches up with
-/// nothing. While one catches up on a busy disk, its answers are as old as what it has to write before
-/// them.
+/// The log is not retained for a replica that has been silent for longer than this, since it is
+/// down rather than catching up. The limit is generous because a replica on a busy disk replies
+/// only after its pending writes.
 const AWAY: Duration = Duration::from_secs(60);
 
 type Membership = Arc<StoredMembershipOf<TypeConfig>>;
@@ -49,14 +51,14 @@ fn names(nodes: &BTreeSet<u64>) -> String {
     nodes.iter().map(|node| NodeId(*node).to_string()).collect::<Vec<_>>().join(" ")
 }
 
-/// Does a node answer, and have the log?
+/// Whether a replica is responsive and its log is up to date.
 fn keeps_up(figures: &GroupFigures, node: NodeId) -> bool {
     let matched = figures.matched.get(&node).copied().unwrap_or(0);
     let heard = figures.heard.get(&node).is_some_and(|since| *since < SILENCE);
     heard && matched + LAG >= figures.last && figures.is_in_sync(node)
 }
 
-/// Members that could take over from `me` at once: voters that answer and have the log.
+/// The voters that could take over from `me` immediately: responsive and up to date.
 pub(crate) fn successors(me: NodeId, figures: &GroupFigures) -> Vec<NodeId> {
     let fit = |node: &&NodeId| **node != me && keeps_up(figures, **node);
     figures.voters.iter().filter(fit).copied().collect()
@@ -76,7 +78,7 @@ fn awaited(me: NodeId, figures: &GroupFigures, wanted: &BTreeSet<u64>) -> BTreeS
     late
 }
 
-/// As the leader sees it: the first entry that a replica lacks of those that answer.
+/// On the leader: the first log index that any responsive replica lacks.
 pub(super) fn first_lacking(metrics: &RaftMetrics<TypeConfig>) -> Option<u64> {
     let (matched, heard) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
     let now = TypeConfig::now();
@@ -93,18 +95,18 @@ impl Group {
         self.raft().metrics().borrow_watched().clone()
     }
 
-    /// Who leads it, as far as this node knows.
+    /// The group's leader, as far as this node knows.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
         let me = self.parts.node.0;
-        // A node that led the group when it left remembers that for good.
+        // A node that was leader when it left the group would report itself as leader forever.
         let has_left = || !metrics.membership_config.voter_ids().any(|voter| voter == me);
         let leader = metrics.current_leader.filter(|leader| *leader != me || !has_left());
         leader.map(NodeId)
     }
 
-    /// Who leads it in which term, if there is a replica here that may know, and a majority answers.
+    /// The leader and term, if this node has a replica and the leader has a quorum.
     pub(crate) fn leader_of_replica(&self) -> Option<(NodeId, u64)> {
         let (figures, me) = (self.figures(), self.parts.node);
         let has_replica = figures.voters.contains(&me) || figures.learners.contains(&me);
@@ -112,18 +114,20 @@ impl Group {
         leader.map(|leader| (leader, figures.term))
     }
 
-    /// Does this node lead it while no majority answers? What it takes may never be committed.
+    /// Whether this node is the leader but has no quorum, so that new entries may never be
+    /// committed.
     pub(crate) fn leads_in_vain(&self) -> bool {
         let (figures, me) = (self.figures(), self.parts.node);
         figures.leader == Some(me) && !figures.is_led(me)
     }
 
-    /// Does another node lead it?
+    /// Whether another node is the leader.
     pub(crate) fn is_led_elsewhere(&self) -> bool {
         self.leader().is_some_and(|node| node != self.parts.node)
     }
 
-    /// How it stands here at this instant. `queue::progress` fills in `in_sync` and `stalled`.
+    /// The current local status of the group. Progress tracking fills in `in_sync` and `stalled`
+    /// afterwards.
     pub(crate) fn figures(&self) -> GroupFigures {
         let metrics = self.snapshot_of_metrics();
         let membership = &metrics.membership_config;
@@ -159,15 +163,16 @@ impl Group {
         }
     }
 
-    /// Hands leadership to another voter. It is taken when [`Group::leader`] says so.
+    /// Starts a leadership transfer to another voter. It is complete when [`Group::leader`] returns
+    /// that node.
     pub(crate) async fn transfer(&self, to: NodeId) -> Result<(), String> {
         let transferred = self.raft().trigger().transfer_leader(to.0).await;
         transferred.map_err(|e| format!("group {}: {e}", self.id()))
     }
 
-    /// Makes one step from the members as they are to those that `placement` names. To be called
-    /// by the leader, again and again until it says [`Moved::There`]. A leader that `placement` does
-    /// not name as a voter gets as far as others can lead.
+    /// Makes one membership change towards `placement`. The leader calls this repeatedly until the
+    /// placement is reached. If the leader is not a voter in `placement`, it proceeds only until
+    /// another node can take over.
     pub(crate) async fn move_to(
         &self,
         placement: &Placement,
@@ -177,17 +182,18 @@ impl Group {
         let now = metrics.membership_config.clone();
         let committed = metrics.committed_membership_config.log_id() == now.log_id();
         if !committed {
-            return Ok(Moved::Waiting("a change of members is under way".to_owned()));
+            return Ok(Moved::Waiting("a membership change is in progress".to_owned()));
         }
         let (mut wanted, learners) = (numbers(&placement.voters), numbers(&placement.learners));
         let every: BTreeSet<u64> = wanted.union(&learners).copied().collect();
-        // A leader that does not vote would go on leading, and say so to nobody. It votes until
-        // another one leads, to whom the caller hands over when sessions have ended.
+        // A leader demoted to non-voter would keep leading without any node being notified. So it
+        // stays a voter until the caller has transferred leadership, which happens after its SMTP
+        // sessions have ended.
         let leaves = !wanted.contains(&self.parts.node.0);
         let heir =
             successors(self.parts.node, figures).into_iter().find(|node| wanted.contains(&node.0));
         if let Some(heir) = heir.filter(|_| leaves) {
-            return Ok(Moved::Waiting(format!("{heir} has to lead first")));
+            return Ok(Moved::Waiting(format!("waiting for {heir} to take over as leader")));
         }
         wanted.insert(self.parts.node.0);
         let missing: BTreeSet<u64> = every.difference(&all(&now)).copied().collect();
@@ -202,23 +208,23 @@ impl Group {
                 let text = format!("waiting for the replicas on {} to catch up", names(&late));
                 return Ok(Moved::Waiting(text));
             }
-            let text = format!("{} vote now", names(&wanted));
+            let text = format!("the voters are now {}", names(&wanted));
             self.change(&now, ChangeMembers::ReplaceAllVoters(wanted), false).await?;
             return Ok(Moved::Step(text));
         }
         if leaves {
-            return Ok(Moved::Waiting("no node that stays can lead yet".to_owned()));
+            return Ok(Moved::Waiting("none of the remaining nodes can take over as leader yet".to_owned()));
         }
         let extra: BTreeSet<u64> = all(&now).difference(&every).copied().collect();
         if !extra.is_empty() {
-            let text = format!("no replicas on {} any more", names(&extra));
+            let text = format!("removed the replicas on {}", names(&extra));
             self.change(&now, ChangeMembers::RemoveNodes(extra), false).await?;
             return Ok(Moved::Step(text));
         }
         Ok(Moved::There)
     }
 
-    /// Changes the members, unless somebody has changed them meanwhile.
+    /// Changes the membership, unless it has changed since `now` was read.
     async fn change(
         &self,
         now: &Membership,
@@ -260,12 +266,12 @@ mod tests {
     }
 
     #[test]
-    fn the_log_is_kept_for_one_that_takes_long_to_write_it() {
+    fn the_log_is_retained_for_a_slow_replica_but_not_for_a_dead_one() {
         let mut metrics = RaftMetrics::<TypeConfig>::new_initial(1);
         let upto = |index| Some(RaftLogId::new_term_index(1, index));
         metrics.replication = Some([(2, upto(7)), (3, upto(5))].into());
         let heard = |ago_s| Some((TypeConfig::now() - Duration::from_secs(ago_s)).into());
         metrics.heartbeat = Some([(2, heard(20)), (3, heard(120))].into());
-        assert_eq!(first_lacking(&metrics), Some(8), "the other one is away");
+        assert_eq!(first_lacking(&metrics), Some(8), "the other replica is down");
     }
 }

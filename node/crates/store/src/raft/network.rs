@@ -1,9 +1,8 @@
-//! The way to the other members of a group.
+//! The Raft network layer: RPC clients for the other members of a group.
 //!
-//! Log entries go over one stream per group and node, requests ahead of their replies; heartbeats
-//! of all groups are one call of their own, so that no batch holds them up; snapshots go over the
-//! connection for what is long. A node that cannot be asked is answered `Unreachable`, so that Raft backs off and
-//! tries again.
+//! Log entries are pipelined over one stream per group and node. The heartbeats of all groups share
+//! a separate call, so that no batch of entries delays them. Snapshots use the bulk connection. A
+//! failed call is reported as `Unreachable`, so that Raft backs off and retries.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -40,12 +39,12 @@ use super::stream_guard::tied;
 use super::{TypeConfig, commit_notify, snapshot_send, wire};
 use crate::db::log::GroupLog;
 
-/// Failed calls in a row after which connections are made anew.
+/// The number of consecutive failed calls after which the connections to a node are re-established.
 const RENEW_AFTER: u32 = 8;
-/// Why a replica gets no more entries.
-const TOO_FAR_BEHIND: &str = "it lacks entries that the log has given up";
+/// The error with which replication to a lagging replica is ended.
+const TOO_FAR_BEHIND: &str = "the replica lacks entries that the log no longer retains";
 const UNDER_REPAIR: &str = "a body of the next entry is under repair on this node";
-/// Pauses between tries to reach a node.
+/// The initial and maximum back-off between attempts to reach a node.
 const BACKOFF_FIRST: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
@@ -73,7 +72,7 @@ enum Purpose {
     Snapshot,
 }
 
-/// Was there no connection by which a call could go? Then the other node has not heard of it.
+/// Whether a call failed while connecting, so that the peer cannot have received it.
 pub fn is_unheard(status: &Status) -> bool {
     let mut cause = std::error::Error::source(status);
     while let Some(inner) = cause {
@@ -112,7 +111,7 @@ impl Client {
             .max_encoding_message_size(MESSAGE_BYTES))
     }
 
-    /// Counts what became of a call.
+    /// Counts consecutive failures, reconnects after too many, and converts the error.
     fn counted<T>(&mut self, result: Result<T, Status>) -> Result<T, Refused> {
         match result {
             Ok(reply) => {
@@ -137,7 +136,7 @@ impl Client {
     ) -> Result<T, Refused> {
         let result = match tokio::time::timeout(option.soft_ttl(), call).await {
             Ok(result) => result.map(tonic::Response::into_inner),
-            Err(_) => Err(Status::deadline_exceeded("no answer in time")),
+            Err(_) => Err(Status::deadline_exceeded("the request timed out")),
         };
         self.counted(result)
     }
@@ -154,14 +153,15 @@ impl Client {
         wire::read_vote_reply(&reply).map_err(|e| unreachable(self.factory.group, e).into())
     }
 
-    /// Entries and replies over one stream.
+    /// Sends append requests and receives their replies over one stream.
     async fn stream<S>(&mut self, mut input: S) -> Result<AppendResults<'_>, RPCError<TypeConfig>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let group = self.factory.group;
-        // Between two tries Raft waits when it is asked for the first request, and a connection that
-        // cannot be had would never ask: a node that is down would be called without a pause.
+        // Raft applies its back-off when the first request is polled. A connection that fails would
+        // never poll it, so poll it here; otherwise a node that is down would be retried without a
+        // pause.
         let Some(first) = input.next().await else {
             return Err(unreachable(group, "nothing to append").into());
         };
@@ -180,7 +180,7 @@ impl Client {
         let requests = input.map(move |request| wire::append_request(group, &request));
         let called = tokio::select! {
             called = peer.append(requests) => called,
-            // Nothing is wrong with the connection.
+            // This is not counted as a failure of the connection.
             () = behind.too_far() => return Err(unreachable(group, TOO_FAR_BEHIND).into()),
         };
         let replies = self.counted(called)?.into_inner();
@@ -200,8 +200,8 @@ impl Client {
                 result = results.next() => result?,
                 () = behind.too_far() => Err(unreachable(group, TOO_FAR_BEHIND).into()),
             };
-            // With the first failure Raft ends the session, and may purge what its requests would read:
-            // they are gone before it hears of that.
+            // On the first failure Raft ends the replication session and may purge the entries that
+            // its requests would read. So drop the request stream before Raft sees the failure.
             let Ok(Ok(upto)) = &result else { return Some((result, None)) };
             behind.has(upto.map_or(0, |upto| upto.index()));
             Some((result, Some((results, behind, tie))))

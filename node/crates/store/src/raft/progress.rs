@@ -36,7 +36,7 @@ pub(crate) struct Progress(Mutex<BTreeMap<GroupId, History>>);
 struct History {
     /// The term that `log_ends` belongs to.
     term: u64,
-    /// Where the leader's log ended and when, oldest first.
+    /// Samples of the leader's last log index with their times, oldest first.
     log_ends: VecDeque<(Instant, u64)>,
     /// The commit index at which the group is blocked, and since when.
     blocked: Option<(u64, Instant)>,
@@ -102,14 +102,15 @@ fn is_blocked(me: NodeId, figures: &GroupFigures) -> bool {
 }
 
 impl Queue {
-    /// The figures of a group, including those that depend on its history.
+    /// The status of a group, including the fields that depend on its history.
     pub(crate) fn tracked_figures(&self, group: &Group) -> GroupFigures {
         // Read under the lock, so that samples are recorded in order.
         let mut histories = self.progress.0.lock();
         let mut figures = group.figures();
         histories.entry(figures.group).or_default().annotate(self.node, &mut figures, monotonic());
         drop(histories);
-        // A removed replica may never hear of its removal, and misses a leader from then on.
+        // A removed replica may never learn of its removal and would then appear leaderless, so do
+        // not report it as stalled.
         let cluster = self.meta.cluster.borrow();
         let placement = cluster.placement.get(&figures.group);
         let has_moved = placement.is_some_and(|to| to.reached && !to.names(self.node));

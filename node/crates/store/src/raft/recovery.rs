@@ -1,7 +1,7 @@
-//! What is done when the core of a group ends without being told to.
+//! Supervision of a group's Raft core, which handles its unexpected termination.
 //!
-//! A core that has panicked is made again from what the store has, a few times; then the node
-//! stops, as it does at once when the store itself has failed.
+//! A core that panics is restarted from the store a limited number of times, after which the node
+//! stops. If the store itself has failed, the node stops immediately.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -15,12 +15,12 @@ use super::TypeConfig;
 use super::group::{Core, Group};
 use crate::db::StoreError;
 
-/// Cores made anew within [`PERIOD`] before the node gives up.
+/// The maximum number of restarts within [`PERIOD`] before the node stops.
 const TRIES: usize = 3;
-/// Failures that are older do not count.
+/// The window in which failures are counted.
 const PERIOD: Duration = Duration::from_secs(600);
 
-/// Looks after the core of a group as long as the group lives.
+/// Spawns the task that supervises a group's core for as long as the group exists.
 pub(super) fn watch(group: &Arc<Group>) {
     tokio::spawn(run(Arc::downgrade(group)));
 }
@@ -37,26 +37,27 @@ async fn run(group: Weak<Group>) {
         if matches!(error, Fatal::StorageError(_)) || failures.len() > TRIES {
             return group.parts.fatal.report(&what);
         }
-        tracing::error!("{what}; the group is started again from the store");
+        tracing::error!("{what}; restarting the group from the store");
         if let Err(reason) = rebuild(&group).await {
             return group.parts.fatal.report(&reason);
         }
     }
 }
 
-/// Waits until the core ends by itself; `None` when it was told to.
+/// Waits until the core terminates and returns its error; `None` after a requested shutdown.
 async fn ended(group: &Weak<Group>) -> Option<Fatal<TypeConfig>> {
     let raft = group.upgrade()?.raft();
-    // What changes with elections and members alone: other figures change with each entry.
+    // Watch the server metrics, which change only with elections and membership; the full metrics
+    // change with every entry.
     let (mut seldom, figures) = (raft.server_metrics(), raft.metrics());
     drop(raft);
-    // Until the core is gone.
+    // The channel closes when the core has terminated.
     while seldom.changed().await.is_ok() {}
     let state = figures.borrow_watched().running_state.clone();
     match state {
         Err(Fatal::Stopped) => None,
         Err(error) => Some(error),
-        // Without a word: only a panic does that.
+        // The core ended without reporting an error, which only a panic causes.
         Ok(()) => {
             let stopping = group.upgrade()?.stopping.load(Ordering::Acquire);
             (!stopping).then_some(Fatal::Panicked)
@@ -73,8 +74,8 @@ async fn rebuild(group: &Arc<Group>) -> Result<(), String> {
 }
 
 impl Group {
-    /// Ends the core, which may have ended by itself already, and waits for what belonged to it:
-    /// all that it had under way is in the store then, and nobody writes there.
+    /// Stops the core, which may already have terminated, and waits for its pending work.
+    /// Afterwards all its writes are in the store, and none is in flight.
     pub(super) async fn end_core(&self) -> Result<(), StoreError> {
         self.parts.index.lost(self.parts.group);
         if let Some(mut watch) = self.take_watch() {

@@ -1,10 +1,11 @@
-//! How a replica that has lost data takes part in its group again without breaking its promises.
+//! Safe rejoin of a replica that has lost data, without violating its earlier Raft promises.
 //!
-//! A lost replica has cast votes and acknowledged entries that it no longer knows. Until it has asked
-//! enough voters, it answers nothing. Every quorum that it was part of contains one of those voters,
-//! so their highest term and their highest entry bound all that it promised. It then votes in no term
-//! up to that one, votes for no candidate whose log ends before that entry (its floor), and does not
-//! campaign before its own log has reached the floor. The leader fills the log as for a new replica.
+//! Such a replica has cast votes and acknowledged entries that it no longer knows. It answers no
+//! request until it has queried enough voters. Every quorum that it was part of contains one of
+//! those voters, so their highest term and highest entry bound everything that it promised. It then
+//! votes in no term up to that one, votes for no candidate whose log ends before that entry (its
+//! floor), and does not campaign before its own log has reached the floor. The leader refills the
+//! log as for a new replica.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,8 +27,8 @@ use crate::db::entry::LogId;
 /// How long a peer may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The highest term and the highest entry that a lost replica may have promised, if the replies
-/// suffice to tell.
+/// The highest term and the highest entry that a lost replica may have promised; `None` if the
+/// replies are not sufficient to determine them.
 fn bound(replies: &BTreeMap<NodeId, PositionReply>) -> Option<(u64, LogId)> {
     let last = |reply: &&PositionReply| reply.last.map(LogId::from);
     let newest = replies.values().max_by_key(last)?;
@@ -66,7 +67,7 @@ impl Group {
         self.parts.log.is_whole() && applied.map(LogId::from) >= self.parts.log.left()
     }
 
-    /// Asks the peers, and takes part in the group again if enough of them answer.
+    /// Queries the peers, and rejoins the group if enough of them answer.
     pub(crate) async fn rejoin(self: &Arc<Self>) -> Result<(), String> {
         let others = self.parts.peers.known().into_iter().filter(|node| *node != self.parts.node);
         let replies = join_all(others.map(|node| self.position_of(node))).await;
@@ -91,8 +92,8 @@ impl Group {
         Some((node, reply.ok()?.ok()?.into_inner()))
     }
 
-    /// The leader knows that this node acknowledged an entry that its log lacks: the store is an old
-    /// copy, or the disk dropped synced writes.
+    /// Handles the discovery that this node acknowledged an entry that its log lacks: the store is
+    /// an old copy, or the disk dropped synced writes.
     pub(super) async fn note_lost_entries(&self, acknowledged: LogId) -> Result<(), StoreError> {
         if Some(acknowledged) <= self.parts.log.left() {
             return Ok(());
@@ -126,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_replies_must_meet_every_quorum() {
+    fn the_replies_must_intersect_every_quorum() {
         assert!(!is_enough(&[2], &[&[1, 2, 3]]));
         assert!(!is_enough(&[2, 4], &[&[1, 2, 3]]));
         assert!(is_enough(&[2, 3], &[&[1, 2, 3]]));

@@ -1,10 +1,11 @@
-//! How a node gives up its replica of a group that has moved to other nodes.
+//! Replica removal: how a node deletes its replica of a group that has moved to other nodes.
 //!
-//! What a member has acknowledged, others count on. So Raft is stopped here first; then the group's
-//! leader is asked, who knows the members that a majority knows; and only then everything is
-//! removed. Should the group come back to this node, it finds an empty replica, as on a new node.
-//! But for one thing: the old one may have voted for members of long ago and its word for an entry
-//! still count with them. That is why the position that it had is kept (`GroupLog::left`).
+//! Other members rely on what this replica has acknowledged. So Raft is first stopped locally; then
+//! the group's leader, which knows the committed membership, is asked for permission; and only then
+//! is the data deleted. If the group later returns to this node, it finds an empty replica, as on a
+//! new node, with one exception: members with an old configuration may still count the deleted
+//! replica's votes and acknowledgements. Its last log position is therefore kept
+//! (`GroupLog::left`).
 
 use std::sync::Arc;
 
@@ -16,13 +17,13 @@ use super::group::{Core, Group};
 use super::recovery;
 
 impl Group {
-    /// Is there anything of the group here?
+    /// Whether this node has any log entries of the group.
     pub(crate) fn has_log(&self) -> bool {
         self.parts.log.extent().last.is_some()
     }
 
-    /// As the leader: can the group do without the replica of `node` for good? It can when a
-    /// majority knows its members, and the node is none of them.
+    /// On the leader: whether the group will never need the replica on `node` again. That is so
+    /// when the current membership is committed and does not include the node.
     pub(crate) async fn releases(&self, node: NodeId) -> bool {
         let raft = self.raft();
         if raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_err() {
@@ -35,8 +36,8 @@ impl Group {
         is_settled && !now.nodes().any(|(id, _)| *id == node.0)
     }
 
-    /// Removes this node's replica if `released` says so once nothing is acknowledged here any
-    /// more. True when it is gone.
+    /// Stops Raft, so that nothing more is acknowledged, and then deletes the local replica if
+    /// `released` resolves to true. Returns whether it was deleted.
     pub(crate) async fn leave(
         self: &Arc<Self>,
         released: impl Future<Output = bool>,

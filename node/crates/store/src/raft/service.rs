@@ -1,4 +1,4 @@
-//! What other nodes ask of this node's Raft groups.
+//! The server side of the Raft RPCs, which dispatches peers' requests to this node's groups.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -19,7 +19,7 @@ use super::state_machine::SnapshotData;
 use super::{TypeConfig, snapshot_recv, wire};
 use crate::db::entry::LogId;
 
-/// All groups of this node.
+/// Serves Raft RPCs for all groups of this node.
 #[derive(Clone)]
 pub(crate) struct RaftService {
     groups: Arc<BTreeMap<GroupId, Arc<Group>>>,
@@ -29,7 +29,7 @@ type AppendReplies = Pin<Box<dyn Stream<Item = Result<peer::AppendReply, Status>
 
 type BeatReplies = Pin<Box<dyn Stream<Item = Result<peer::BeatReply, Status>> + Send>>;
 
-/// Whoever is answered like this leads, as far as is known here.
+/// Records contact with the leader, unless its request was rejected for a stale term.
 fn hear(group: &Group, result: &StreamAppendResult<TypeConfig>) {
     match result {
         Ok(_) | Err(StreamAppendError::Conflict(_)) => group.hear(),
@@ -46,7 +46,7 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 }
 
 impl RaftService {
-    /// Serves these groups.
+    /// Creates the service for these groups.
     pub(crate) const fn new(groups: Arc<BTreeMap<GroupId, Arc<Group>>>) -> Self {
         Self { groups }
     }
@@ -62,7 +62,7 @@ impl RaftService {
         }
     }
 
-    /// A part of a body, for a node whose own copy is damaged.
+    /// Returns a body part to a node whose own copy is damaged.
     pub(crate) async fn fetch_body(
         &self,
         request: peer::FetchBodyRequest,
@@ -70,7 +70,7 @@ impl RaftService {
         crate::repair::bodies::serve(self.group(request.group)?, request).await
     }
 
-    /// The vote and the end of the log here, for a node that has lost its own.
+    /// Returns the local vote and last log position to a node that has lost its own.
     pub(crate) fn position(
         &self,
         request: peer::PositionRequest,
@@ -92,11 +92,12 @@ impl RaftService {
         let raft = of.raft();
         let group = first.group;
         let rest = stream::once(std::future::ready(Ok(first))).chain(requests);
-        // A broken stream ends the input; what was read before is answered.
+        // A broken stream ends the input; the requests read before that are still answered.
         let applier = of.parts.applier.clone();
         let readable = rest.scan((), move |(), request| {
             let read = match request {
-                // Their bodies could overwrite those of the snapshot.
+                // Stop accepting entries while a snapshot is staged: their bodies could overwrite
+                // the snapshot's.
                 Ok(request) if !request.entries.is_empty() && applier.is_staging() => None,
                 Ok(request) if request.group == group => wire::read_append_request(request).ok(),
                 Ok(_) | Err(_) => None,
@@ -134,15 +135,15 @@ impl RaftService {
         Ok(wire::append_reply(&result))
     }
 
-    /// Heartbeats of several groups, each answered when its group answers.
+    /// Handles a batch of heartbeats; each reply is streamed as soon as its group has answered.
     pub(crate) fn beat(&self, request: peer::BeatRequest) -> Result<BeatReplies, Status> {
-        // A group beats again where it was not answered in time.
+        // A batch can hold two heartbeats of one group, if the first was not answered in time.
         if request.beats.len() > 2 * self.groups.len() {
             return Err(Status::invalid_argument("more heartbeats than groups"));
         }
         let vote = request.beats.first().and_then(|beat| beat.vote.as_ref());
         if let Some((vote, group)) = vote.zip(self.groups.values().next()) {
-            // It leads, so that its vote is for itself.
+            // The sender is a leader, so its vote carries its own node id.
             group.clocks().hear(NodeId(vote.node_id), Timestamp(request.time_ms));
         }
         let answers = (0..).zip(request.beats).map(|(index, beat)| {
@@ -157,7 +158,7 @@ impl RaftService {
         Ok(Box::pin(answers.filter_map(std::future::ready)))
     }
 
-    /// Can the group that this node leads do without the caller's replica?
+    /// Answers whether a group that this node leads no longer needs the caller's replica.
     pub(crate) async fn release(
         &self,
         request: peer::ReleaseRequest,
@@ -170,7 +171,7 @@ impl RaftService {
     pub(crate) async fn vote(&self, request: peer::VoteRequest) -> Result<peer::VoteReply, Status> {
         let group = self.group(request.group)?;
         if request.last.map(LogId::from) < group.parts.log.left() {
-            return Err(Status::failed_precondition("an entry is missing that was stored here"));
+            return Err(Status::failed_precondition("the candidate's log lacks an entry that this node has acknowledged"));
         }
         if !request.leadership_transfer && group.may_owe_lease() {
             return Err(Status::unavailable("the lease of the last leader may not have ended"));

@@ -1,5 +1,5 @@
-//! A snapshot on its way from another node: written beside the current state as it arrives, and
-//! handed to Raft only when all of it is there. A stream that breaks leaves nothing behind.
+//! Receiving a snapshot: it is staged alongside the current state as it arrives, and handed to Raft
+//! only when it is complete. A broken stream leaves nothing behind.
 
 use std::sync::Arc;
 
@@ -15,21 +15,21 @@ use crate::db::database::Database;
 use crate::db::snapshot::Chunk;
 use crate::db::staging::Staged;
 
-/// Chunks between the connection and the database.
+/// The number of chunks buffered between the connection and the database.
 const CHUNKS: usize = 2;
 
-/// Reads the first frame.
+/// Reads the first frame, which must be the snapshot's header.
 pub(super) async fn head(
     frames: &mut (impl Stream<Item = Result<SnapshotFrame, Status>> + Unpin),
 ) -> Result<Head, Status> {
     match frames.next().await {
         Some(Ok(SnapshotFrame { frame: Some(Frame::Head(head)) })) => Ok(head),
         Some(Err(status)) => Err(status),
-        Some(Ok(_)) | None => Err(Status::invalid_argument("a snapshot without its head")),
+        Some(Ok(_)) | None => Err(Status::invalid_argument("the snapshot has no header")),
     }
 }
 
-/// Writes all frames of a state in `format` up to the end.
+/// Writes all remaining frames to a staged state in `format`.
 pub(super) async fn stage(
     mut frames: impl Stream<Item = Result<SnapshotFrame, Status>> + Unpin,
     format: u32,
@@ -51,7 +51,7 @@ pub(super) async fn stage(
     complete.map(|()| staged)
 }
 
-/// Hands chunks to the writer; an error unless the end came and all were there.
+/// Forwards chunks to the writer. Fails unless the end frame arrives and no chunk is missing.
 async fn pass_on(
     frames: &mut (impl Stream<Item = Result<SnapshotFrame, Status>> + Unpin),
     tx: mpsc::Sender<Chunk>,
@@ -60,12 +60,12 @@ async fn pass_on(
     let mut count = 0;
     loop {
         let frame = frames.next().await.ok_or_else(cut)??;
-        let frame = frame.frame.ok_or_else(|| Status::invalid_argument("an empty frame"))?;
+        let frame = frame.frame.ok_or_else(|| Status::invalid_argument("the snapshot has an empty frame"))?;
         if let Frame::End(end) = frame {
             return if end.frames == count { Ok(()) } else { Err(cut()) };
         }
         let chunk = wire::read_frame(frame).map_err(|e| Status::data_loss(e.to_string()))?;
-        let chunk = chunk.ok_or_else(|| Status::invalid_argument("a second head"))?;
+        let chunk = chunk.ok_or_else(|| Status::invalid_argument("the snapshot has a second header"))?;
         count += 1;
         tx.send(chunk).await.map_err(|_| cut())?;
     }

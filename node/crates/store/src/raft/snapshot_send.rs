@@ -1,4 +1,4 @@
-//! A snapshot on its way to another node, as a stream of frames.
+//! Sending a snapshot to another node, as a stream of frames.
 
 use std::io;
 
@@ -15,22 +15,22 @@ use super::state_machine::SnapshotData;
 use super::{TypeConfig, wire};
 use crate::db::snapshot::SnapshotSource;
 
-/// Frames between the database and the connection.
+/// The number of frames buffered between the database and the connection.
 const FRAMES: usize = 2;
 
-/// Streams a snapshot, frame by frame as the connection takes them. A failure in the middle ends
-/// the stream without its end, and nothing is installed.
+/// Streams a snapshot at the pace of the connection. After a failure the stream ends without an end
+/// frame, so the receiver installs nothing.
 ///
 /// # Errors
 ///
-/// When the snapshot is not one of this node's own state.
+/// Fails if the snapshot is not of this node's own state.
 pub(super) fn frames(
     group: GroupId,
     vote: &RaftVote,
     snapshot: SnapshotOf<TypeConfig, SnapshotData>,
 ) -> io::Result<ReceiverStream<SnapshotFrame>> {
     let SnapshotData::Live(source) = snapshot.snapshot else {
-        return Err(io::Error::other("a received snapshot is not sent on"));
+        return Err(io::Error::other("a received snapshot cannot be forwarded"));
     };
     let format = source.applied.format;
     let applied = proto::Applied { format, ..convert::applied(&snapshot.meta) };
@@ -39,7 +39,7 @@ pub(super) fn frames(
     // Reading the database blocks.
     tokio::task::spawn_blocking(move || {
         if let Err(error) = send(head, &source, &tx) {
-            tracing::warn!("A snapshot of {group} was not sent: {error}.");
+            tracing::warn!("cannot send a snapshot of {group}: {error}");
         }
     });
     Ok(ReceiverStream::new(rx))

@@ -1,4 +1,4 @@
-//! The state of a group as openraft sees it.
+//! The adapter that implements openraft's state machine on a group's applier.
 
 use std::io;
 use std::sync::Arc;
@@ -18,20 +18,20 @@ use crate::db::reader::Reader;
 use crate::db::snapshot::SnapshotSource;
 use crate::db::staging::Staged;
 
-/// Entries that are applied in one batch.
+/// The maximum number of entries applied in one batch.
 const APPLY_ENTRIES: usize = 256;
-/// Bytes of entries that are applied in one batch.
+/// The maximum size of the entries applied in one batch.
 const APPLY_BYTES: usize = 8 << 20;
 
-/// A snapshot as openraft hands it around.
+/// The snapshot type that is passed through openraft.
 pub(crate) enum SnapshotData {
-    /// A moment of this node's state, to be read.
+    /// A point-in-time view of this node's state, to be read.
     Live(SnapshotSource),
-    /// A state that came from another node and is wholly written beside the current one.
+    /// A state received from another node and completely written alongside the current one.
     Staged(Staged),
 }
 
-/// Applies entries, and gives and takes snapshots.
+/// Applies entries, and builds and installs snapshots.
 #[derive(Clone)]
 pub(super) struct StateAdapter {
     log: Arc<GroupLog>,
@@ -44,8 +44,8 @@ impl StateAdapter {
         Self { log, applier, reader }
     }
 
-    /// Applies entries once they are on this node's disk. When two others have an entry it is
-    /// committed, perhaps before it is written here; but the state refers to the bodies in the log.
+    /// Applies entries once they are on the local disk. An entry can be committed by other replicas
+    /// before it is written here, but the state refers to the bodies stored with the log.
     async fn apply_batch(&self, batch: Vec<ApplyEntry>) -> io::Result<()> {
         let Some(last) = batch.last() else { return Ok(()) };
         self.log.stored(last.entry.id.index).await.map_err(io_error)?;

@@ -1,9 +1,9 @@
-//! Requests that end with their replies.
+//! A guard that ties the lifetime of a gRPC request stream to its reply stream.
 //!
-//! Who drops the replies of a call has not ended its requests: the transport takes more of them as long as
-//! the other side reads, and keeps them when it does not. Those of Raft must not outlive the session that
-//! they belong to. They hold the place in the log at which the next one begins, and would read on where the
-//! log is purged by then.
+//! Dropping the replies of a call does not end its requests: the transport keeps polling them while
+//! the peer reads, and holds on to them when it does not. Raft's request stream must not outlive
+//! its replication session, because it holds the log position of the next request and would read on
+//! after the log has been purged.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,17 +14,18 @@ use parking_lot::Mutex;
 
 struct Shared<S> {
     requests: Option<S>,
-    /// Who waits for the next one.
+    /// The waker of the task that is waiting for the next request.
     waits: Option<Waker>,
 }
 
-/// Requests, until the [`Tie`] is dropped.
+/// A request stream that ends when its guard is dropped.
 pub(super) struct Tied<S>(Arc<Mutex<Shared<S>>>);
 
-/// Drops the requests when it is dropped, wherever they are.
+/// Drops the request stream when it is itself dropped, even if the transport still holds the
+/// stream.
 pub(super) struct Tie<S>(Arc<Mutex<Shared<S>>>);
 
-/// Ties requests to whatever keeps the second value.
+/// Wraps a request stream and returns it together with its guard.
 pub(super) fn tied<S>(requests: S) -> (Tied<S>, Tie<S>) {
     let shared = Arc::new(Mutex::new(Shared { requests: Some(requests), waits: None }));
     (Tied(Arc::clone(&shared)), Tie(shared))
@@ -62,12 +63,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn requests_end_with_their_replies_whether_anybody_reads_them_or_not() {
+    async fn dropping_the_guard_ends_the_requests_whether_or_not_they_are_polled() {
         let held = Arc::new(());
         let (mut requests, tie) = tied(stream::repeat(Arc::clone(&held)));
         assert!(requests.next().await.is_some());
         drop(tie);
-        assert_eq!(Arc::strong_count(&held), 1, "nobody has to ask for more");
+        assert_eq!(Arc::strong_count(&held), 1, "the stream is dropped without being polled");
         assert!(requests.next().await.is_none());
 
         let (requests, tie) = tied(stream::pending::<u8>());

@@ -1,4 +1,4 @@
-//! openraft's own tests of a store.
+//! Runs openraft's storage conformance suite against the store.
 
 use convoy_state::meta::apply::MetaMachine;
 use openraft::StorageError;
@@ -27,6 +27,6 @@ impl StoreBuilder<TypeConfig, LogAdapter, StateAdapter, (TestStore, TempDir)> fo
 }
 
 #[tokio::test]
-async fn the_store_does_what_raft_expects() {
+async fn the_store_passes_the_openraft_storage_suite() {
     Suite::test_all(Builder).await.unwrap();
 }

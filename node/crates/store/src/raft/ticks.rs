@@ -1,13 +1,15 @@
-//! When groups beat, and when their clocks tick.
+//! The shared tick of all Raft groups: schedules heartbeats and switches election timers on and
+//! off.
 //!
-//! Raft's own clock wakes every group fifty times a second, to find out that nothing is to be
-//! done. Here one task looks at all groups ten times a second: those that are led here beat, all
-//! at the same moment; those that hear from their leader need no clock, which only decides on
-//! elections. As soon as a leader is late, long before an election is due, the clock runs again.
+//! openraft's own timer wakes every group fifty times a second, usually to do nothing. Instead, one
+//! task checks all groups ten times a second. Groups led by this node send their heartbeats at the
+//! same moment. Followers that hear from their leader have the timer disabled, since it only
+//! triggers elections; it is enabled again as soon as a heartbeat is late, long before an election
+//! is due.
 //!
-//! That clock waits for a leader that may only be slow. One whose connections have ended is not
-//! slow: as soon as its lease is over, the others ask for votes, one after the other, so that they
-//! do not take them from each other.
+//! The election timeout allows for a leader that is merely slow. If the leader's connections have
+//! closed, the followers campaign as soon as its lease has expired, staggered to avoid a split
+//! vote.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,10 +27,10 @@ use super::TypeConfig;
 use super::group::{Group, Timing};
 use super::membership::first_lacking;
 
-/// Looks between two heartbeats, counted in [`Timing::heartbeat_ms`].
+/// The number of ticks between heartbeats; a tick lasts [`Timing::heartbeat_ms`].
 const BEAT_EVERY: u32 = 2;
 
-/// Clocks run again when this is dropped.
+/// A guard that re-enables openraft's own timers when it is dropped.
 struct Groups(Arc<BTreeMap<GroupId, Arc<Group>>>);
 
 impl Drop for Groups {
@@ -39,7 +41,7 @@ impl Drop for Groups {
     }
 }
 
-/// Looks after the groups until the task is aborted.
+/// Spawns the task that ticks all groups until it is aborted.
 pub(crate) fn keep(groups: Arc<BTreeMap<GroupId, Arc<Group>>>, timing: Timing) -> JoinHandle<()> {
     let groups = Groups(groups);
     tokio::spawn(async move {
@@ -54,17 +56,18 @@ pub(crate) fn keep(groups: Arc<BTreeMap<GroupId, Arc<Group>>>, timing: Timing) -
     })
 }
 
-/// Does a follower that heard from its leader then need its clock?
+/// Whether a follower that last heard from its leader at `heard` needs its election timer.
 fn is_late(heard: Option<Instant>, now: Instant, timing: Timing) -> bool {
-    // A heartbeat and a half: one that was lost starts the clock, and no election yet.
+    // Slightly more than one heartbeat interval, so that a lost heartbeat starts the timer but no
+    // election yet.
     let patience = Duration::from_millis(timing.heartbeat_ms * u64::from(BEAT_EVERY) * 5 / 4);
     heard.is_none_or(|heard| now.saturating_duration_since(heard) >= patience)
 }
 
-/// When the one at `place` among those who could succeed a leader that has died asks for votes.
+/// When the follower with rank `place` campaigns, after the leader has died.
 fn turn(heard: Instant, place: u32, timing: Timing) -> Instant {
     let lease = Duration::from_millis(timing.election_max_ms);
-    // An election takes less than the time between two turns.
+    // An election takes less time than the gap between two candidates.
     heard + lease + Duration::from_millis(timing.heartbeat_ms) * BEAT_EVERY * place
 }
 
@@ -84,20 +87,22 @@ impl Group {
             (metrics.state == ServerState::Leader, now.nodes().take(2).count() > 1, votes)
         };
         let must_tick = if leads && beats && others {
-            // A core with no room for a word is busy, and then its clock beats for it.
+            // If the core's request channel is full, the core is busy; enable its own timer to send
+            // the heartbeat.
             tokio::task::unconstrained(raft.trigger().heartbeat()).now_or_never().is_none()
         } else {
-            // Only voters are elected.
+            // Only voters can campaign.
             !leads && votes && is_late(self.heard(), monotonic(), timing)
         };
         raft.runtime_config().tick(must_tick);
         if must_tick && !leads && may_lead && self.is_next(timing) {
-            // Nobody grants a vote who still hears the leader. No room for a word: the next look.
+            // This is harmless: a node that still hears the leader grants no vote. If the core's
+            // channel is full, the next tick retries.
             let _ = tokio::task::unconstrained(raft.trigger().elect(true)).now_or_never();
         }
     }
 
-    /// Notes how far the others have the log, if this node leads them.
+    /// Records the replicas' progress in the log's retention state, if this node is the leader.
     pub(super) fn note_progress(&self, metrics: &RaftMetrics<TypeConfig>) {
         if let Some(progress) = &metrics.replication {
             let matched = progress.values().map(|last| last.map_or(0, |last| last.index()));
@@ -106,15 +111,15 @@ impl Group {
         self.parts.log.set_lacking(first_lacking(metrics));
     }
 
-    /// Has the leader died, and is it this node's turn to succeed it?
+    /// Whether the leader has died and this node's time to campaign has come.
     fn is_next(&self, timing: Timing) -> bool {
         let Some(heard) = self.heard() else { return false };
         let heir = self.place_after_lost_leader();
         heir.is_some_and(|place| turn(heard, place, timing) < monotonic())
     }
 
-    /// This node's place among the voters that are left, when the leader's connections have ended.
-    /// It differs from group to group, so that one node does not succeed in all of them.
+    /// This node's rank among the remaining voters, if the leader's connections have closed. The
+    /// order differs between groups, so that one node does not win them all.
     fn place_after_lost_leader(&self) -> Option<u32> {
         let raft = self.raft();
         let metrics = raft.metrics();
@@ -139,19 +144,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_runs_before_an_election_is_due_and_not_while_the_leader_is_heard() {
+    fn the_election_timer_runs_only_when_a_heartbeat_is_late() {
         let timing = Timing::default();
         let now = monotonic() + Duration::from_secs(10);
         let heard = |ms| Some(now - Duration::from_millis(ms));
         assert!(is_late(None, now, timing));
         let between = timing.heartbeat_ms * u64::from(BEAT_EVERY);
         assert!(!is_late(heard(between), now, timing), "heartbeats are regular");
-        // Looked at once per heartbeat: it must be late a look before the election.
+        // The check runs once per tick, so it must report lateness one tick before the election is
+        // due.
         assert!(is_late(heard(timing.election_min_ms - timing.heartbeat_ms), now, timing));
     }
 
     #[test]
-    fn nobody_asks_for_votes_under_the_lease_of_a_leader_and_all_before_the_clock_does() {
+    fn candidates_start_after_the_lease_and_before_the_election_timeout() {
         let timing = Timing::default();
         let heard = monotonic();
         let lease = Duration::from_millis(timing.election_max_ms);

@@ -1,4 +1,4 @@
-//! Between openraft's messages and those on the wire (`proto/convoy/peer.proto`).
+//! Conversions between openraft's RPC types and the protobuf messages of the peer protocol.
 
 use std::io;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ fn to_entry(entry: &LogEntry) -> peer::LogEntry {
 
 fn read_entry(entry: peer::LogEntry) -> io::Result<convert::Entry> {
     use peer::log_entry::Payload as Kind;
-    let id = entry.id.ok_or_else(|| absent("the place of an entry"))?;
+    let id = entry.id.ok_or_else(|| absent("the id of an entry"))?;
     let payload = match entry.payload.ok_or_else(|| absent("the content of an entry"))? {
         Kind::Blank(_) => Payload::Blank,
         Kind::Normal(normal) => {
@@ -201,7 +201,7 @@ fn checksum_of_part(name: &str, offset: u64, bytes: &[u8]) -> u32 {
     sum.0.finalize()
 }
 
-/// A chunk of a snapshot as a frame.
+/// Encodes a snapshot chunk as a frame.
 pub(super) fn frame(chunk: Chunk) -> peer::SnapshotFrame {
     use peer::snapshot_frame::{Bodies, Body, FilePart as WirePart, Frame, Row as WireRow, Rows};
     let frame = match chunk {
@@ -232,7 +232,7 @@ fn number_of(table: Table) -> u32 {
     u32::try_from(at).expect("there are few tables")
 }
 
-/// Reads a frame that carries a chunk; `None` for the others.
+/// Decodes a frame that carries a chunk; `None` for header and end frames.
 pub(super) fn read_frame(frame: peer::snapshot_frame::Frame) -> Result<Option<Chunk>, StoreError> {
     use peer::snapshot_frame::Frame;
     let damaged = |what: &str| StoreError::Damaged(format!("{what} of a snapshot"));
@@ -281,7 +281,7 @@ mod tests {
     use crate::raft::AppData;
 
     #[test]
-    fn requests_to_append_read_back() {
+    fn append_requests_round_trip() {
         let proposal = Proposal {
             format: 3,
             payload: Bytes::from_static(b"p"),
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_to_append_read_back() {
+    fn append_replies_round_trip() {
         let at = RaftLogId::new_term_index(3, 9);
         let replies: [StreamResult; 4] = [
             Ok(None),
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_chunk_is_noticed() {
+    fn a_damaged_chunk_is_detected() {
         let row = Row { key: b"k".to_vec(), value: b"v".to_vec() };
         let chunks = [
             Chunk::Rows(Table::Due, vec![row]),

@@ -1,4 +1,4 @@
-//! Replaces a damaged body with the copy of another replica.
+//! Body repair: replaces a damaged message body with the copy from another replica.
 //!
 //! A body is lost only when every other replica of its group has answered that it has no intact
 //! copy. Until then its message waits.
@@ -32,13 +32,13 @@ use crate::db::{StoreError, keys};
 use crate::queue::Queue;
 use crate::raft::group::Group;
 
-/// The pause before bodies are tried again whose replicas did not answer.
+/// The delay before retrying bodies whose replicas did not answer.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// How long a peer may take to send a body, and how long delivery waits for a repair.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Bodies that are fetched at the same time.
+/// The maximum number of bodies fetched concurrently.
 const CONCURRENT: usize = 8;
-/// The most messages whose fault is remembered until delivery asks for it.
+/// The maximum number of messages whose body fault is remembered until delivery asks for it.
 const MAX_FAULTS: usize = 65_536;
 
 /// Why the last read of a message's body failed.
@@ -65,21 +65,21 @@ impl Faults {
 /// A body that is damaged on this node and still needed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Needed {
-    /// Its size and checksum, while its entry is in the log.
+    /// The body's expected size and checksum, known while its entry is in the log.
     expected: Option<proto::BodyPart>,
 }
 
-/// What the other replicas have of a body.
+/// The result of asking the other replicas for a body.
 enum Fetched {
     Intact(Bytes),
-    /// Its message is finished; this replica has not applied that yet.
+    /// The body's message is finished, but this replica has not applied that yet.
     Released,
     Lost,
     /// A replica that may have it did not answer.
     Unavailable,
 }
 
-/// Repairs suspects as long as the queue exists.
+/// Spawns the task that repairs suspect bodies for as long as the queue exists.
 pub(crate) fn spawn(queue: &Arc<Queue>) -> JoinHandle<()> {
     tokio::spawn(run(Arc::downgrade(queue), Arc::clone(&queue.suspects)))
 }
@@ -96,13 +96,13 @@ async fn run(queue: Weak<Queue>, suspects: Arc<Suspects>) {
         drop(queue);
         suspects.rounds.send_replace(());
         if suspects.count() > 0 {
-            // A timeout is a reason to try again, too.
+            // Retry after either the notification or the timeout.
             let _ = timeout(RETRY_AFTER, suspects.part_added.notified()).await;
         }
     }
 }
 
-/// Whether a suspect is damaged and still needed. Blocks.
+/// Checks whether a suspect body is really damaged and still needed. This function blocks.
 fn confirm(
     database: &Database,
     place: Place,
@@ -120,12 +120,13 @@ fn confirm(
     }
     let view = Overlay::new(database, group, database.epoch(group)?);
     let is_live = live_bodies(&view, part.index.saturating_sub(1), part.index)?.contains(&part);
-    // The entry may have been purged, with its bodies, since the first look.
+    // The entry and its bodies may have been purged since the first check.
     let expected = expected_part(database, group, part)?;
     Ok((is_live || expected.is_some()).then_some(Needed { expected }))
 }
 
-/// Drops the suspects that need no repair, and reports the files of the others. Blocks.
+/// Drops the suspect bodies that need no repair, and reports the blob files of the others. This
+/// function blocks.
 fn triage(database: &Database) -> Result<BTreeMap<Place, Needed>, MachineError> {
     database.restore_blob_frames()?;
     let (mut needed, mut unnamed) = (BTreeMap::new(), BTreeMap::new());
@@ -152,13 +153,13 @@ fn triage(database: &Database) -> Result<BTreeMap<Place, Needed>, MachineError> 
 }
 
 impl Queue {
-    /// The body of a message. If it is damaged, waits a moment for its repair; without one,
-    /// [`Faults`] says why there is none.
+    /// Reads the body of a message. If it is damaged, waits briefly for its repair; if it stays
+    /// unreadable, the reason is recorded in [`Faults`].
     pub(crate) async fn read_body(&self, at: Locator) -> Option<Bytes> {
         let read = || self.read(at.group, move |state| state.body_or_fault(at));
         let mut rounds = self.suspects.rounds.subscribe();
         let mut body = read().await;
-        // The round that is running may have begun before the read.
+        // Wait for up to two repair rounds, because the current one may have begun before the read.
         for _ in 0..2 {
             if body != Some(Err(BodyFault::Unavailable)) {
                 break;
@@ -199,7 +200,8 @@ impl Queue {
         };
         let _pinned = group.log().pin().await;
         let write = move |database: &Arc<Database>| {
-            // Otherwise the log has changed meanwhile, and the next round looks again.
+            // Write only if nothing has changed; otherwise the log has moved on and the next round
+            // checks again.
             if confirm(database, place, &suspect)? == Some(need) {
                 let mut batch = database.batch();
                 batch.put(Family::Body, &keys::body(place.0, place.1), &bytes);
@@ -259,7 +261,7 @@ pub(crate) async fn serve(
     Ok(FetchBodyReply { copy: copy.into(), bytes: bytes.into() })
 }
 
-/// What this replica has of the body that a peer means. Blocks.
+/// Reads this replica's copy of the body that a peer requested. This function blocks.
 fn copy_of(
     database: &Database,
     (group, part): (GroupId, BodyPart),
@@ -273,7 +275,7 @@ fn copy_of(
         }
         (Some(bytes), None) if is_applied => return Ok((PeerCopy::Intact, bytes)),
         (Some(_), Some(_)) => PeerCopy::Missing,
-        // An entry that is not committed may be another one than the peer's.
+        // An uncommitted entry may differ from the peer's entry at the same index.
         (Some(_), None) => PeerCopy::Undecided,
         (None, _) if database.has_body(group, part) => {
             database.suspects.add((group, part), None);

@@ -25,19 +25,21 @@ use crate::raft::group::Group;
 const TICK: Duration = Duration::from_millis(250);
 /// The interval between checks for replicas that have lost entries.
 const IDLE_TICK: Duration = Duration::from_secs(2);
-/// A rebuild that waits for peers says so after every so many checks.
+/// A rebuild that is waiting for peers logs a warning once per this many checks.
 const TICKS_PER_WARNING: u32 = 120;
 
-/// What a store that has stopped needs.
+/// The recovery action for a store that has stopped because of damage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Remedy {
     /// A compaction met a damaged body. The store repairs that when it is opened again.
     Reopen,
-    /// A log, table or manifest is damaged, as the text says: rebuild the store, or salvage it.
+    /// A log, table or manifest is damaged, as the text describes: the store must be rebuilt or
+    /// salvaged.
     Replace(String),
 }
 
-/// What the store in `dir` needs, if it has stopped or refused to open because of damage.
+/// The recovery action for the store in `dir`, if it has stopped or refused to open because of
+/// damage.
 #[must_use]
 pub fn remedy(dir: &Path) -> Option<Remedy> {
     let finding = Finding::read(dir, DAMAGED)?;
@@ -63,11 +65,11 @@ pub(crate) fn remove_dir(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Puts an empty store in the place of the damaged or missing one in `dir`.
+/// Replaces the damaged or missing store in `dir` with an empty one.
 ///
 /// # Errors
 ///
-/// When another process has the store open, or a directory cannot be written.
+/// Fails if another process has the store open, or a directory cannot be written.
 pub fn begin(dir: &Path) -> Result<(), StoreError> {
     let _lock = dir.exists().then(|| lock(dir)).transpose()?;
     let missing = || Finding::new(FileKind::Manifest, &dir.join("CURRENT"), "it is missing");
@@ -75,14 +77,15 @@ pub fn begin(dir: &Path) -> Result<(), StoreError> {
     replace(dir, &finding).map_err(StoreError::file(dir))
 }
 
-/// A crash in between leaves the old store or none, and the next start begins again.
+/// Swaps in an empty store. A crash midway leaves the old store or none, and the next startup
+/// begins again.
 fn replace(dir: &Path, finding: &Finding) -> io::Result<()> {
     let (new, copy) = (dir.with_extension("new"), kept_copy(dir));
     remove_dir(&new)?;
     fs::create_dir(&new)?;
     finding.write(&new, REBUILD)?;
     if dir.exists() {
-        // Of two damaged stores, the one from before the first rebuild has more.
+        // If a rebuild was already running, keep the earlier damaged store, which holds more data.
         let old = if is_rebuilding(dir) { dir.with_extension("old") } else { copy };
         remove_dir(&old)?;
         fs::rename(dir, old)?;
@@ -92,7 +95,8 @@ fn replace(dir: &Path, finding: &Finding) -> io::Result<()> {
     remove_dir(&dir.with_extension("old"))
 }
 
-/// Completes a rebuild, and notices when replicas that lost entries have them again.
+/// Spawns the task that completes a rebuild, and detects when replicas that lost entries have
+/// recovered them.
 pub(crate) fn spawn(queue: &Arc<Queue>) -> JoinHandle<()> {
     tokio::spawn(run(Arc::downgrade(queue)))
 }
@@ -128,13 +132,13 @@ impl Queue {
         is_rebuilding(&self.dir) && meta.is_some_and(|meta| !meta.has_caught_up())
     }
 
-    /// True if this node is to have no replica of the group.
+    /// Whether the group's placement excludes this node.
     fn is_elsewhere(&self, group: &Group) -> bool {
         let cluster = self.meta.cluster.borrow();
         cluster.placement.get(&group.id()).is_some_and(|placement| !placement.names(self.node))
     }
 
-    /// Lets groups rejoin; true when the rebuild is complete.
+    /// Lets the groups try to rejoin; returns true when the rebuild is complete.
     async fn advance_rebuild(&self, dir: &Path, warns: bool) -> bool {
         let rejoining = || self.groups.values().filter(|group| group.log().is_rejoining());
         for result in join_all(rejoining().map(Group::rejoin)).await {
@@ -150,7 +154,8 @@ impl Queue {
         }
         let is_filled = |group: &Arc<Group>| group.has_caught_up() || self.is_elsewhere(group);
         let is_complete = self.groups.values().all(is_filled);
-        // The peers have everything, so the copy may make room for the new store.
+        // The peers have all the data, so on a full disk the damaged copy is deleted early to make
+        // room.
         if !is_complete && !matches!(*self.pressure.borrow(), Pressure::DiskFull { .. }) {
             return false;
         }

@@ -24,15 +24,15 @@ use crate::queue::Queue;
 
 /// The first pass begins this long after the start.
 const FIRST_AFTER: Duration = Duration::from_secs(3);
-/// Bytes per second that a pass reads.
+/// The read rate of a scrub pass, in bytes per second.
 const RATE: f64 = (16 << 20) as f64;
-/// The same while a blob file is known to be damaged.
+/// The read rate in bytes per second while a blob file is known to be damaged.
 const REPAIR_RATE: f64 = (256 << 20) as f64;
 /// The pause after a pass is this many times as long as the pass, within the next two bounds.
 const PAUSE_FACTOR: u32 = 20;
 const MIN_PAUSE: Duration = Duration::from_secs(30);
 const MAX_PAUSE: Duration = Duration::from_secs(24 * 3600);
-/// A pass waits while so many bodies are waiting for their repair.
+/// A pass pauses while this many bodies are waiting for repair.
 const MAX_BACKLOG: usize = 8192;
 /// The interval between syncs of the watermark, and between checks whether the repair has caught up.
 const TICK: Duration = Duration::from_secs(1);
@@ -43,12 +43,12 @@ pub(crate) type Checksums = BTreeMap<PathBuf, u32>;
 /// The bytes that a step has read, and the position to continue at.
 type Step<P> = Result<(usize, Option<P>), MachineError>;
 
-/// Scrubs as long as the queue exists.
+/// Spawns the task that scrubs the store for as long as the queue exists.
 pub(crate) fn spawn(queue: &Arc<Queue>) -> JoinHandle<()> {
     tokio::spawn(run(Arc::downgrade(queue), Arc::clone(&queue.suspects)))
 }
 
-/// Syncs the watermark as long as the store is open.
+/// Spawns the task that syncs the watermark while the store is open.
 pub(crate) fn spawn_checkpoints(reader: Reader) -> JoinHandle<()> {
     tokio::spawn(async move {
         let mut has_warned = false;
@@ -90,8 +90,8 @@ impl Queue {
         }
     }
 
-    /// One pass. Blob files that were under repair before it are repaired afterwards, unless one of
-    /// their bodies is still waiting for a peer.
+    /// Runs one scrub pass. Blob files that were under repair before it count as repaired
+    /// afterwards, unless one of their bodies is still waiting for a peer.
     pub(crate) async fn scrub(&self, checksums: &mut Checksums) -> Result<(), MachineError> {
         let prepare = |database: &Arc<Database>| {
             database.verify_files()?;

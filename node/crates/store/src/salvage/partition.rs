@@ -1,7 +1,8 @@
-//! Makes the salvaged rows of a partition consistent, and applies what is left of its log.
+//! Salvage of one partition: makes its recovered rows consistent and replays what is left of its
+//! log.
 //!
-//! Where the rows contradict each other, a recipient stays queued: a second copy of a message does
-//! less harm than a lost one.
+//! Where the rows contradict each other, a recipient stays queued: a duplicate does less harm than
+//! a lost message.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use crate::db::overlay::Overlay;
 
 type Result<T> = std::result::Result<T, MachineError>;
 
-/// Rows that are read, and whose changes are written, at a time.
+/// The number of rows that are read, and whose changes are written, per page.
 const PAGE: usize = 1024;
 /// A key above all keys of a table.
 const END: [u8; 16] = [u8::MAX; 16];
@@ -39,11 +40,11 @@ struct Census {
     outbox_rows: u64,
     /// Messages whose body is lost.
     without_body: u64,
-    /// Recipients whose row was missing, and was made again.
+    /// Recipients whose row was missing and was recreated.
     reopened: u64,
     /// Recipients whose message is lost.
     orphans: u64,
-    /// The highest entry that a row refers to.
+    /// The highest log index that any row refers to.
     highest: u64,
 }
 
@@ -78,7 +79,7 @@ pub(super) fn salvage(
             "log entries lost, each with up to 64 messages or results",
         ),
         (after.without_body, "messages without a body, which will bounce"),
-        (before.reopened, "recipients queued again, who may get a second copy"),
+        (before.reopened, "recipients queued again, which may get a duplicate"),
     ];
     let losses = losses.into_iter().filter(|(count, _)| *count > 0);
     report.losses.extend(losses.map(|(count, what)| format!("{}: {what}: {count}", replica.group)));
@@ -96,7 +97,7 @@ fn write_counters(replica: &Replica<'_>, counters: proto::Counters) -> Result<()
     Ok(state.write()?)
 }
 
-/// Sets the counters to what is there, so that `audit` adds up from now on.
+/// Sets the counters to match the rows, so that later audits are consistent.
 fn balance(replica: &Replica<'_>, census: &Census) -> Result<()> {
     let old = counters(replica)?;
     let new = proto::Counters {
@@ -154,7 +155,7 @@ fn each_row(
     }
 }
 
-/// Rebuilds everything that follows from the messages and their recipients.
+/// Rebuilds all rows that are derived from the messages and their recipients.
 fn reconcile(replica: &Replica<'_>, wreck: &Wreck) -> Result<Census> {
     let group = replica.group;
     let mut queued = HashSet::new();
@@ -166,7 +167,7 @@ fn reconcile(replica: &Replica<'_>, wreck: &Wreck) -> Result<Census> {
     })?;
     let mut state = replica.state();
     state.delete_range(Table::Due, &[], &END);
-    // The token of a lost message would make its client's second try look like a duplicate.
+    // The deduplication key of a lost message would make its client's retry look like a duplicate.
     state.delete_range(Table::Token, &[], &END);
     for kind in [partition_keys::HELD, partition_keys::UNCLAIMED] {
         state.delete_range(Table::State, &[kind], &[kind + 1]);
@@ -193,7 +194,7 @@ fn reconcile(replica: &Replica<'_>, wreck: &Wreck) -> Result<Census> {
 struct Reconciling<'a> {
     replica: &'a Replica<'a>,
     wreck: &'a Wreck,
-    /// The recipients that the table of due times listed.
+    /// The recipients that the due index listed.
     queued: HashSet<(Locator, u16)>,
     census: Census,
 }
@@ -233,7 +234,7 @@ impl Reconciling<'_> {
         Ok(())
     }
 
-    /// Makes the rows of open recipients again that are missing, and returns the number of all.
+    /// Recreates missing rows of open recipients, and returns the total number of open recipients.
     fn open_recipients(
         &mut self,
         at: Locator,

@@ -1,4 +1,4 @@
-//! A node that is killed at any moment, again and again.
+//! Crash recovery test: a node is killed repeatedly at arbitrary moments.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -15,20 +15,21 @@ use tempfile::TempDir;
 use crate::Queue;
 use crate::testing::options;
 
-/// Names the directory, and makes the test below the process that is killed.
+/// The environment variable that passes the data directory to the child process.
 const DIR: &str = "CONVOY_CRASH_DIR";
-/// The first message id of a process.
+/// The environment variable that passes the first message id to the child process.
 const FIRST: &str = "CONVOY_CRASH_FIRST";
 const ROUNDS: u128 = 6;
 const PER_ROUND: u128 = 100_000;
 
 fn text(id: u128) -> String {
-    // Some are longer than a piece.
+    // Some bodies are larger than one chunk.
     let length = if id % 25 == 24 { 1_300_000 } else { 200 + (id as usize % 5000) };
     format!("{id}:").repeat(length / 8)
 }
 
-/// Says what it is about to do and what was acknowledged; every third message is delivered.
+/// The child process: submits messages and delivers every third one. It prints each delivery before
+/// recording it, and each acknowledgement.
 #[tokio::main]
 async fn child(dir: &Path, first: u128) {
     let queue = Queue::open(options(dir, 2)).await.unwrap();
@@ -90,14 +91,15 @@ enum Said {
     Delivered,
 }
 
-/// Runs a process until it has said so many lines; gives what it said.
+/// Runs a child process, kills it after `lines` progress lines, and records the last reported state
+/// of each message.
 fn run(dir: &Path, first: u128, lines: usize, said: &mut BTreeMap<u128, (Locator, Said)>) {
     let mut child = start(dir, first);
     let output = BufReader::new(child.stdout.take().unwrap());
     let mut seen = 0;
     for line in output.lines() {
         let line = line.unwrap();
-        // The test harness may write before the first line of the process.
+        // The test harness may prefix the child's first line with output of its own.
         let words: Vec<_> = line.split_whitespace().collect();
         match words.as_slice() {
             [.., "stored", id, group, index, slot] => {
@@ -121,7 +123,7 @@ fn run(dir: &Path, first: u128, lines: usize, said: &mut BTreeMap<u128, (Locator
     assert!(seen >= lines, "the process ended by itself after {seen} lines");
 }
 
-/// Rows of the outbox per message: receipts and deliveries.
+/// Counts the receipt rows and delivery rows in the outbox, per message.
 async fn rows(queue: &Queue) -> BTreeMap<u128, (u32, u32)> {
     let mut rows = BTreeMap::<u128, (u32, u32)>::new();
     for group in Outbox::led(queue) {
@@ -162,7 +164,7 @@ async fn check(dir: &Path, said: &BTreeMap<u128, (Locator, Said)>) {
             assert_eq!(queue.body(*at).await.unwrap(), text(*id), "message {id}");
         }
     }
-    // What was not acknowledged is there as a whole or not at all.
+    // An unacknowledged message is stored either completely or not at all.
     assert!(rows.values().all(|(receipts, _)| *receipts == 1));
     let open: u64 = Inspect::queues(&*queue).iter().map(|(_, figures)| figures.recipients).sum();
     let finished = rows.values().filter(|(_, deliveries)| *deliveries == 1).count();
@@ -171,7 +173,7 @@ async fn check(dir: &Path, said: &BTreeMap<u128, (Locator, Said)>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_acknowledged_survives_kills() {
+async fn acknowledged_writes_survive_kills() {
     let dir = TempDir::new().unwrap();
     let mut said = BTreeMap::new();
     for round in 0..ROUNDS {

@@ -1,4 +1,4 @@
-//! A single node whose files are damaged: what is detected, and what a salvage recovers.
+//! File corruption on a single node: which damage is detected, and what a salvage recovers.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt as _;
@@ -55,7 +55,7 @@ fn text(id: u128) -> Bytes {
     format!("message {id:04} ").repeat(200).into()
 }
 
-/// A store with waiting messages, as a clean stop or as a crash leaves it.
+/// A store with queued messages, as left by a clean shutdown or by a crash.
 struct Spool {
     _root: TempDir,
     dir: PathBuf,
@@ -76,7 +76,7 @@ impl Spool {
             queue.shutdown().await;
         }
         fs::create_dir(&copy).unwrap();
-        // The watermark first, so that it is not ahead of the files.
+        // Copy the watermark first, so that it is not ahead of the other files.
         fs::copy(live.join("WATERMARK"), copy.join("WATERMARK")).unwrap();
         for file in fs::read_dir(&live).unwrap().map(Result::unwrap) {
             if file.file_name() != "WATERMARK" {
@@ -100,7 +100,7 @@ impl Spool {
         Queue::open_reporting(options, damage.clone()).await
     }
 
-    /// Opens the store and expects a refusal that names `file`.
+    /// Asserts that opening the store fails with an error that names `file`.
     async fn is_refused_for(&self, file: &Path, kind: FileKind) {
         let damage = DamageLog::default();
         let error = self.open(&damage).await.err().expect("a damaged store was opened").to_string();
@@ -203,7 +203,8 @@ async fn a_damaged_manifest_is_refused_and_salvage_loses_nothing() {
     }
 }
 
-/// The log still has every message, so it makes up for any other table, and they for the log.
+/// The Raft log still holds every message, so it can replace any other table, and the other tables
+/// can replace the log.
 #[tokio::test(flavor = "multi_thread")]
 async fn any_one_damaged_table_is_named_and_salvage_loses_nothing() {
     let tables = Spool::filled(false).await.files("sst").len();
@@ -275,7 +276,7 @@ async fn a_blob_file_with_a_damaged_header_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn salvage_leaves_a_sound_store_alone() {
+async fn salvage_does_not_touch_an_intact_store() {
     let spool = Spool::filled(true).await;
     assert!(salvage(&spool.dir, NodeId(1), 1).unwrap().is_none());
 }

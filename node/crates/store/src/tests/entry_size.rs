@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use crate::{Queue, testing as store_testing};
 
 const GROUP: GroupId = GroupId::partition(0);
-/// Three such rows fit into an entry, and one fills a page of the outbox.
+/// A row size such that three rows fit into an entry and one fills an outbox page.
 const LONG: usize = 300 << 10;
 
 async fn open(dir: &TempDir, recipients: usize) -> (Arc<Queue>, Locator) {
@@ -31,7 +31,7 @@ fn row(bytes: usize) -> Record {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_too_large_is_refused_and_never_appended() {
+async fn oversized_commands_are_refused_and_never_appended() {
     let dir = TempDir::new().unwrap();
     let (queue, at) = open(&dir, 1).await;
     let term = queue.leads(GROUP).unwrap();

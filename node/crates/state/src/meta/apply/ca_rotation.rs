@@ -1,4 +1,5 @@
-//! One authority takes the place of another.
+//! Applying the steps of a CA rotation: announce the next CA, switch to it, and drop the previous
+//! one.
 
 use convoy_base::clock::Timestamp;
 use convoy_proto::storage as proto;

@@ -1,7 +1,7 @@
-//! Turns the rows of the meta group into the content of a backup.
+//! Backup export: converts the rows of the meta group into the content of a backup.
 //!
-//! Members, placements, join tokens, the CA and the secrets of session tickets are left out: they
-//! describe the machines of one cluster, and a new cluster has its own.
+//! Members, placements, join tokens, the CA and the session ticket secrets are left out: they
+//! describe the hosts of one cluster, and a new cluster has its own.
 
 use convoy_proto::backup::Backup;
 use convoy_proto::storage as proto;
@@ -10,7 +10,7 @@ use super::{SWITCHES, decode, keys};
 use crate::machine::{MachineError, Row};
 use crate::meta::model::BadRow;
 
-/// The backup of a state, given all of its rows in the order of their keys.
+/// Builds a backup from all rows of the state, given in key order.
 pub fn export(state: Vec<Row>) -> Result<Backup, MachineError> {
     let mut backup = Backup::default();
     for row in state {

@@ -1,4 +1,4 @@
-//! Keys of the meta group's state.
+//! The key layout of the meta group's state.
 
 use std::net::SocketAddr;
 
@@ -7,35 +7,35 @@ use convoy_base::id::{GroupId, NodeId};
 use crate::meta::model::Serial;
 use crate::meta::throttle::Subject;
 
-/// Name and authority.
+/// The key of the cluster's id and CA.
 pub(super) const IDENTITY: &[u8] = b"cluster/identity";
-/// The number of the next member.
+/// The key of the next node id.
 pub(super) const NEXT_NODE: &[u8] = b"cluster/next-node";
-/// Formats that may be proposed.
+/// The key of the cluster format version.
 pub(super) const LEVEL: &[u8] = b"cluster/level";
-/// The replication factor, once it has been set.
+/// The key of the replication factor, present once it has been set.
 pub(super) const REPLICATION_FACTOR: &[u8] = b"cluster/replication-factor";
-/// Ticket secrets, all in one row.
+/// The key prefix of session ticket secrets.
 pub(super) const TICKETS: &[u8] = b"cluster/tickets/";
-/// Members.
+/// The key prefix of members.
 pub(super) const MEMBERS: &[u8] = b"cluster/member/";
-/// Join tokens.
+/// The key prefix of join tokens.
 pub(super) const TOKENS: &[u8] = b"cluster/token/";
-/// Placements.
+/// The key prefix of group placements.
 pub(super) const PLACES: &[u8] = b"cluster/place/";
-/// Versions of the configuration.
+/// The key prefix of configuration versions.
 pub(super) const VERSIONS: &[u8] = b"cluster/version/";
-/// Hosts with broken TLS.
+/// The key prefix of hosts with broken TLS.
 pub(super) const BROKEN: &[u8] = b"cluster/broken/";
 
-/// Credentials of operators.
+/// The key prefix of operator certificates.
 pub(super) const PASSES: &[u8] = b"cluster/pass/";
 
 pub(super) fn pass(serial: &Serial) -> Vec<u8> {
     [PASSES, &serial.0[..]].concat()
 }
 
-/// Words about restraints on queues.
+/// The key prefix of throttle settings (back-off modes and disabled source addresses).
 pub(super) const WORDS: &[u8] = b"cluster/word/";
 
 pub(super) fn word(subject: &Subject) -> Vec<u8> {
@@ -43,23 +43,23 @@ pub(super) fn word(subject: &Subject) -> Vec<u8> {
     [WORDS, source.as_bytes(), b"/", subject.queues.as_bytes()].concat()
 }
 
-/// MTA-STS policies.
+/// The key prefix of MTA-STS policies.
 pub(super) const STS: &[u8] = b"cluster/sts/";
-/// Counts of TLS reports.
+/// The key prefix of TLS report counters.
 pub(super) const TLS_DAYS: &[u8] = b"cluster/tls-day/";
-/// The last batch of counts of each node.
+/// The key prefix of each node's last sequence number for TLS report counts.
 const TLS_MARKS: &[u8] = b"cluster/tls-mark/";
 
 pub(super) fn sts(domain: &str) -> Vec<u8> {
     [STS, domain.as_bytes()].concat()
 }
 
-/// What was counted towards a domain on a day.
+/// The key of the TLS report counters for a day and domain.
 pub fn tls_day(day: u32, domain: &str) -> Vec<u8> {
     [TLS_DAYS, &day.to_be_bytes(), domain.as_bytes()].concat()
 }
 
-/// The end of the rows of all days.
+/// A key that sorts after all TLS report counters.
 pub fn tls_days_end() -> Vec<u8> {
     [TLS_DAYS, &[0xff; 5]].concat()
 }
@@ -68,17 +68,18 @@ pub(super) fn tls_mark(node: NodeId) -> Vec<u8> {
     [TLS_MARKS, &node.0.to_be_bytes()].concat()
 }
 
-/// How far cold virtual MTAs are.
+/// The key prefix of warm-up counters.
 pub(super) const WARM_UPS: &[u8] = b"cluster/warm-up/";
-/// What is known of them together.
+/// The key of the summary of all warm-up counters: their number and the day of the last expiry.
 pub(super) const WARM_UP_TALLY: &[u8] = b"cluster/warm-up-tally";
 
-/// How far a cold virtual MTA is with a domain, which has no slash.
+/// The key of the warm-up counter for a domain and a cold virtual MTA. A domain contains no slash,
+/// so the key is unambiguous.
 pub(super) fn warm_up(domain: &str, vmta: &str) -> Vec<u8> {
     [WARM_UPS, domain.as_bytes(), b"/", vmta.as_bytes()].concat()
 }
 
-/// Where the rows of all of them begin, and where they end.
+/// The key range of all warm-up counters.
 pub fn warm_ups() -> (Vec<u8>, Vec<u8>) {
     (WARM_UPS.to_vec(), [WARM_UPS, &[0xff]].concat())
 }
@@ -95,7 +96,7 @@ pub(super) fn place(group: GroupId) -> Vec<u8> {
     [PLACES, &group.0.to_be_bytes()].concat()
 }
 
-/// A version of the configuration with its text.
+/// The key of a configuration version, whose row includes the files.
 pub fn version_row(version: u64) -> Vec<u8> {
     [VERSIONS, &version.to_be_bytes()].concat()
 }
@@ -108,13 +109,13 @@ pub(super) fn broken(host: SocketAddr, verifies: bool) -> Vec<u8> {
     [BROKEN, host.to_string().as_bytes(), if verifies { b"+" } else { b"-" }].concat()
 }
 
-/// The group in a key of a placement.
+/// Extracts the group from a placement key.
 pub(super) fn group_of(key: &[u8]) -> Option<GroupId> {
     let number = key.strip_prefix(PLACES)?;
     Some(GroupId(u32::from_be_bytes(number.try_into().ok()?)))
 }
 
-/// The hash in a key of a token.
+/// Extracts the hash from a join token key.
 pub(super) fn hash_of(key: &[u8]) -> Option<[u8; 32]> {
     key.strip_prefix(TOKENS)?.try_into().ok()
 }

@@ -1,7 +1,7 @@
-//! Applies changes of the cluster to its state.
+//! Applying changes to the cluster metadata: membership, placement, configuration and secrets.
 //!
-//! The state is in memory as a whole: a cluster has few members, and the texts of configurations
-//! are kept in rows only, but for the active one.
+//! The whole state is held in memory, since a cluster has few members. The exception is the text of
+//! inactive configuration versions, which is kept only in rows.
 
 use std::net::SocketAddr;
 
@@ -21,16 +21,16 @@ use crate::meta::model::{
     TicketSecret, Token, standing,
 };
 
-/// Versions of the configuration that are kept.
+/// The maximum number of configuration versions kept.
 pub const VERSIONS: usize = 50;
-/// Join tokens that wait.
+/// The maximum number of unused join tokens.
 const TOKENS: usize = 256;
-/// Hosts with broken TLS that are remembered.
+/// The maximum number of hosts recorded as having broken TLS.
 const BROKEN: usize = 4096;
-/// Ticket secrets that are kept: the current one, and two for tickets that are still around.
+/// The number of ticket secrets kept: the current one, and two for tickets that are still in use.
 const TICKET_SECRETS: usize = 3;
-/// For people, what has the cluster's level as its format.
-const WHAT_IS_WRITTEN: &str = "what the cluster writes";
+/// How error messages refer to data in the format of the cluster level.
+const WHAT_IS_WRITTEN: &str = "the cluster's data";
 
 impl From<BadRow> for MachineError {
     fn from(error: BadRow) -> Self {
@@ -38,29 +38,29 @@ impl From<BadRow> for MachineError {
     }
 }
 
-/// Where a change stands.
+/// The log index and proposal time of the entry that contains a change.
 #[derive(Clone, Copy)]
 pub(super) struct At {
     pub index: u64,
     pub proposed_at: u64,
 }
 
-/// The cluster's state and whether it is shown as it is.
+/// The cluster metadata, and whether it has changed since it was last published.
 pub(super) struct Roster {
     formats: Formats,
     pub(super) cluster: Cluster,
     changed: bool,
 }
 
-/// Rows whose keys begin with `prefix`.
+/// Calls `take` for each row whose key begins with `prefix`.
 pub(super) fn each(
     view: &dyn View,
     prefix: &[u8],
     mut take: impl FnMut(&[u8], &[u8]) -> Result<(), MachineError>,
 ) -> Result<(), MachineError> {
     let mut end = prefix.to_vec();
-    // No key goes on with a byte this high: they are numbers of members and groups, hashes and
-    // addresses behind a prefix that ends in a slash.
+    // Every prefix ends in a slash, so incrementing its last byte gives an end key beyond all node
+    // ids, group ids, hashes and addresses that can follow it.
     if let Some(last) = end.last_mut() {
         *last += 1;
     }
@@ -77,15 +77,16 @@ pub(super) fn number(view: &dyn View, key: &[u8]) -> Result<Option<u64>, Machine
 }
 
 impl Roster {
-    /// The state of a cluster that nothing is known of.
+    /// Creates empty cluster metadata.
     pub(super) fn new(formats: Formats) -> Self {
         Self { formats, cluster: Cluster::default(), changed: false }
     }
 
-    /// Reads the state. An error when the cluster writes what this program does not read.
+    /// Loads the cluster metadata. Fails if the cluster uses a format that this version cannot
+    /// read.
     pub(super) fn open(view: &dyn View, formats: Formats) -> Result<Self, MachineError> {
         let mut cluster = Cluster::default();
-        // First of all: the rest may be in that format, too.
+        // Check the format first, because the other rows may be in that format too.
         let level = number(view, keys::LEVEL)?.unwrap_or(1);
         cluster.level = u32::try_from(level).map_err(|_| BadRow("the level"))?;
         formats.check(cluster.level, || WHAT_IS_WRITTEN.to_owned())?;
@@ -136,12 +137,12 @@ impl Roster {
         Ok(Self { formats, cluster, changed: true })
     }
 
-    /// The state, if it has changed since it was last taken.
+    /// Returns the cluster metadata if it has changed since the last call.
     pub(super) fn take_changed(&mut self) -> Option<Cluster> {
         std::mem::take(&mut self.changed).then(|| self.cluster.clone())
     }
 
-    /// Applies a change; one that does not fit is refused.
+    /// Applies a change, or refuses it if it is invalid in the current state.
     pub(super) fn apply(
         &mut self,
         at: At,
@@ -190,10 +191,11 @@ impl Roster {
             Kind::EndReport(end) => tls::end(&mut self.cluster, at, &end, changes)?,
             Kind::Restrain(said) => throttle::restrain(&mut self.cluster, at, said, changes)?,
             Kind::Restore(part) => restore::apply(&mut self.cluster, at, part, changes)?,
-            // Nothing of it is shown with the cluster.
+            // Warm-up counters are not part of the published metadata, so watchers are not
+            // notified.
             Kind::ClaimWarmUp(claim) => return warm_up::claim(at, &claim, changes),
         };
-        // Also a change that is refused may have let tokens expire.
+        // Publish even after a refused change, because it may have expired join tokens.
         self.cluster.index = at.index;
         self.changed = true;
         Ok(answer)
@@ -272,7 +274,7 @@ impl Roster {
         }
         let Some(token) = self.cluster.tokens.remove(&hash) else { return Answer::Refused };
         changes.delete(Table::State, &keys::token(&hash));
-        // A node that does not read what is proposed already cannot follow.
+        // A node that cannot read the cluster's current format could not follow the log.
         if admit.level < self.cluster.level {
             return Answer::Refused;
         }
@@ -300,7 +302,8 @@ impl Roster {
     ) -> Result<Answer, MachineError> {
         let node = NodeId(describe.node_id);
         let Some(known) = self.cluster.members.get(&node) else { return Ok(Answer::Refused) };
-        // Without an address nobody could reach it, not even to tell it so.
+        // Without an address the member would be unreachable, and could not even be notified of
+        // that.
         if describe.address.is_empty() {
             return Ok(Answer::Refused);
         }
@@ -328,13 +331,13 @@ impl Roster {
         else {
             return Answer::Refused;
         };
-        // Replicas that are on their way elsewhere do not come back. A node that outlives all others has
-        // them all.
+        // A removal cannot be undone once replicas are moving away. The exception is a sole
+        // surviving node, which holds all replicas.
         let leaves = known.standing == Standing::Removing && !self.cluster.has_all_alone(node);
         if leaves && new != Standing::Removing {
             return Answer::Refused;
         }
-        // Somebody must be left to take the replicas.
+        // At least one member must remain to take over the replicas.
         let others = self.cluster.members.iter();
         let mut staying = others.filter(|(id, m)| **id != node && m.standing != Standing::Removing);
         if new == Standing::Removing && staying.next().is_none() {
@@ -360,7 +363,7 @@ impl Roster {
         if placement.voters.is_empty() || !all.all(known) {
             return Answer::Refused;
         }
-        // Members that are the same already need not move when only the preferred leader changes.
+        // If only the preferred leader changes, the placement remains reached.
         let set = |p: &Placement| (sorted(&p.voters), sorted(&p.learners));
         let known = self.cluster.placement.get(&group);
         let reached = known.is_some_and(|known| known.reached && set(known) == set(&placement));
@@ -463,7 +466,8 @@ impl Roster {
         Ok(Answer::Done)
     }
 
-    /// A member that has gone back to an older program meanwhile stops here.
+    /// Raises the cluster format version. A member that has meanwhile been downgraded to an older
+    /// binary stops here with an error.
     fn raise_level(
         &mut self,
         level: u32,

@@ -1,4 +1,4 @@
-//! Credentials of operators are noted and taken back.
+//! Applying the issue and revocation of operator certificates.
 
 use convoy_base::clock::Timestamp;
 use convoy_proto::storage as proto;
@@ -9,7 +9,7 @@ use super::members::{At, Roster};
 use crate::machine::{Answer, Changes, Table};
 use crate::meta::model::{BadRow, OperatorPass, Serial};
 
-/// Credentials that have not expired.
+/// The maximum number of unexpired operator certificates.
 const PASSES: usize = 1024;
 
 impl Roster {
@@ -28,7 +28,7 @@ impl Roster {
             }
             good
         });
-        // A number that was taken back stays so, whoever says what.
+        // Refuse a known serial number, so that a revocation can never be overwritten.
         if passes.contains_key(&serial) || passes.len() >= PASSES {
             return Ok(Answer::Refused);
         }
@@ -57,7 +57,7 @@ impl Roster {
     }
 }
 
-/// Of a row.
+/// Decodes an operator certificate from its row.
 pub(super) fn read(row: proto::OperatorPass) -> Result<(Serial, OperatorPass), BadRow> {
     OperatorPass::read(row)
 }

@@ -1,4 +1,5 @@
-//! Applies those parts of a restore for which no other command exists. Format 2.
+//! Backup restore: applies the parts of a restore for which no other command exists. Requires
+//! format 2.
 
 use convoy_proto::storage as proto;
 use convoy_proto::storage::cluster_change::Restore;
@@ -9,7 +10,7 @@ use super::{keys, tls, warm_up};
 use crate::machine::{Answer, Changes, MachineError, Table};
 use crate::meta::model::{Cluster, Configuration};
 
-/// Applying the same command twice has the effect of applying it once.
+/// Applies a restore command. It is idempotent.
 pub(super) fn apply(
     cluster: &mut Cluster,
     at: At,

@@ -13,7 +13,7 @@ use crate::meta::model::{
 };
 use crate::meta::pause::{Switch, Turn};
 
-/// What an old program reads, and what a new one reads.
+/// The formats that an old version (`ONE`) and a new version (`TWO`) can read.
 const ONE: Formats = Formats { oldest: 1, newest: 1 };
 const TWO: Formats = Formats { oldest: 1, newest: 2 };
 
@@ -74,7 +74,7 @@ impl Meta {
         self.view.cluster.borrow().as_ref().clone()
     }
 
-    /// What a restart reads is what was shown before.
+    /// Checks that a restart reads the same cluster metadata that was published.
     fn check_reopened(&self) {
         let (mut again, view) = MetaMachine::reading(TWO);
         again.opened(&self.state).unwrap();
@@ -93,13 +93,13 @@ impl Meta {
 }
 
 #[test]
-fn switches_are_shown_when_written_and_read_back_at_start() {
+fn pause_rules_are_published_when_written_and_read_back_at_startup() {
     let switches =
         Switches { paused_jobs: vec!["j1".to_owned()], paused_queues: vec!["a.com/*".to_owned()] };
     let mut meta = Meta::new();
     assert_eq!(*meta.view.switches.borrow(), Switches::default());
     let on = |switch, what: &str| SwitchChange { switch, turn: Turn::On, what: what.to_owned() };
-    // Two operators who knew nothing of each other.
+    // Two operators make independent changes.
     meta.propose(Draft::switch(&on(Switch::PausedJobs, "j1")));
     meta.propose(Draft::switch(&on(Switch::PausedQueues, "a.com/*")));
     assert_eq!(*meta.view.switches.borrow(), switches);
@@ -109,23 +109,23 @@ fn switches_are_shown_when_written_and_read_back_at_start() {
 }
 
 #[test]
-fn a_token_admits_one_node_in_time() {
+fn a_join_token_admits_one_node_before_it_expires() {
     let mut meta = Meta::founded();
     let token = Change::add_token([7; 32], Timestamp(meta.now + 10), None);
     assert_eq!(meta.change(&token), Answer::Done);
     let admit = |token, claim| Change::admit([token; 32], [claim; 32], "b:1", "b", 1, "0.1");
     assert_eq!(meta.change(&admit(8, 1)), Answer::Refused);
     assert_eq!(meta.change(&admit(7, 1)), Answer::Number(2));
-    assert_eq!(meta.change(&admit(7, 2)), Answer::Refused, "a token is good once");
+    assert_eq!(meta.change(&admit(7, 2)), Answer::Refused, "a token can be used only once");
     assert_eq!(meta.change(&token), Answer::Done);
     meta.now += 10;
     assert_eq!(meta.change(&admit(7, 2)), Answer::Refused, "it has expired");
-    assert_eq!(meta.change(&admit(7, 1)), Answer::Number(2), "the answer was lost");
+    assert_eq!(meta.change(&admit(7, 1)), Answer::Number(2), "a retry after a lost reply");
     assert_eq!(meta.cluster().active().collect::<Vec<_>>(), [NodeId(1), NodeId(2)]);
 }
 
 #[test]
-fn changes_that_may_be_proposed_again_are_answered_alike() {
+fn repeatable_changes_give_the_same_result_when_repeated() {
     let mut meta = Meta::founded();
     let description = Description { address: "a:1".to_owned(), level: 1, ..Description::default() };
     for change in [
@@ -141,11 +141,11 @@ fn changes_that_may_be_proposed_again_are_answered_alike() {
         assert_eq!(meta.change(&change), first, "{change:?}");
     }
     let pass = Change::revoke_operator("anna");
-    assert!(!Draft::cluster(&pass).is_repeatable(), "the number would be another one");
+    assert!(!Draft::cluster(&pass).is_repeatable(), "a retry would give a different count");
 }
 
 #[test]
-fn a_cluster_is_founded_once() {
+fn a_cluster_is_bootstrapped_only_once() {
     let mut meta = Meta::founded();
     let identity = meta.cluster().identity.unwrap();
     let again = Change::found(&identity, NodeId(9), &Description::default());
@@ -153,7 +153,7 @@ fn a_cluster_is_founded_once() {
 }
 
 #[test]
-fn numbers_of_members_are_never_used_again() {
+fn node_ids_are_never_reused() {
     let mut meta = Meta::founded();
     assert_eq!(meta.join(), Answer::Number(2));
     let removing = Change::set_standing(NodeId(2), Standing::Removing);
@@ -162,14 +162,14 @@ fn numbers_of_members_are_never_used_again() {
     assert_eq!(
         meta.change(&Change::set_standing(NodeId(2), Standing::Active)),
         Answer::Refused,
-        "a removal is not taken back"
+        "a removal cannot be undone"
     );
     let both = Placement { voters: vec![NodeId(1), NodeId(2)], learners: vec![], reached: false };
     assert_eq!(meta.change(&Change::place(GroupId(2), &both)), Answer::Done);
     assert_eq!(meta.change(&Change::forget(NodeId(2))), Answer::Refused, "it has a replica");
     let one = Placement { voters: vec![NodeId(1)], learners: vec![], reached: false };
     assert_eq!(meta.change(&Change::place(GroupId(2), &one)), Answer::Done);
-    assert_eq!(meta.change(&Change::forget(NodeId(2))), Answer::Refused, "it may have it still");
+    assert_eq!(meta.change(&Change::forget(NodeId(2))), Answer::Refused, "it may still have its replica");
     assert_eq!(meta.change(&Change::reached(GroupId(2), &both)), Answer::Refused);
     assert_eq!(meta.change(&Change::reached(GroupId(2), &one)), Answer::Done);
     assert_eq!(meta.change(&Change::forget(NodeId(2))), Answer::Done);
@@ -179,12 +179,12 @@ fn numbers_of_members_are_never_used_again() {
     assert_eq!(
         meta.change(&Change::set_standing(NodeId(1), Standing::Removing)),
         Answer::Refused,
-        "nobody would be left"
+        "no member would be left"
     );
 }
 
 #[test]
-fn who_outlives_all_others_stays_whatever_was_planned_for_it() {
+fn a_sole_survivor_becomes_active_whatever_its_earlier_state() {
     use Standing::{Active, Draining, Removing};
     let (me, second, third) = (NodeId(1), NodeId(2), NodeId(3));
     for planned in [
@@ -212,7 +212,7 @@ fn who_outlives_all_others_stays_whatever_was_planned_for_it() {
 }
 
 #[test]
-fn a_configuration_follows_the_one_that_it_was_made_from() {
+fn a_configuration_push_must_be_based_on_the_active_version() {
     let mut meta = Meta::founded();
     let new = |text: &str| Configuration {
         files: vec![("config".to_owned(), text.to_owned())],
@@ -238,29 +238,29 @@ fn a_format_is_used_when_all_members_read_it() {
     for node in [1, 2] {
         let newer = Description { level: 2, ..Description::default() };
         let nowhere = Change::describe(NodeId(node), &newer);
-        assert_eq!(meta.change(&nowhere), Answer::Refused, "nobody could reach it");
+        assert_eq!(meta.change(&nowhere), Answer::Refused, "a member needs an address");
         let newer = Description { address: "host:1".to_owned(), ..newer };
         assert_eq!(meta.change(&Change::describe(NodeId(node), &newer)), Answer::Done);
     }
     let before = meta.state.clone();
     assert_eq!(meta.change(&Change::raise_level(2)), Answer::Done);
-    assert_eq!(meta.join(), Answer::Refused, "an old node cannot follow any more");
-    assert_eq!(meta.change(&Change::raise_level(1)), Answer::Refused, "there is no way back");
+    assert_eq!(meta.join(), Answer::Refused, "a node with an older format cannot join");
+    assert_eq!(meta.change(&Change::raise_level(1)), Answer::Refused, "the level cannot be lowered");
 
-    // A member that has gone back to its old program since it was described.
+    // A member that was downgraded to its old binary after it reported the newer format.
     let (mut old, _) = MetaMachine::reading(ONE);
     old.opened(&before).unwrap();
     let mut old = Meta { machine: old, state: before.clone(), ..meta };
     let met = old.try_propose(Draft::cluster(&Change::raise_level(2))).unwrap_err();
     let said = met.to_string();
-    assert!(said.starts_with("what the cluster writes is in format 2, and mtad"), "{said}");
-    assert_eq!(old.state, before, "it has changed nothing");
+    assert!(said.starts_with("the cluster's data is in format 2, and mtad"), "{said}");
+    assert_eq!(old.state, before, "the state is unchanged");
 }
 
 #[test]
-fn a_program_that_is_too_old_or_too_new_does_not_open_the_state() {
+fn a_version_that_is_too_old_or_too_new_does_not_open_the_state() {
     let mut meta = Meta::new();
-    assert_eq!(meta.change(&Change::raise_level(2)), Answer::Done, "a node alone needs nobody");
+    assert_eq!(meta.change(&Change::raise_level(2)), Answer::Done, "a standalone node has no members to wait for");
     for (formats, opens) in [(ONE, false), (TWO, true), (Formats { oldest: 3, newest: 4 }, false)] {
         let (mut machine, _) = MetaMachine::reading(formats);
         assert_eq!(machine.opened(&meta.state).is_ok(), opens, "{formats:?}");
@@ -268,7 +268,7 @@ fn a_program_that_is_too_old_or_too_new_does_not_open_the_state() {
 }
 
 #[test]
-fn broken_hosts_are_remembered_for_their_time_and_forgotten_on_request() {
+fn broken_tls_hosts_expire_and_can_be_cleared() {
     let mut meta = Meta::founded();
     let host = |address: &str, until| BrokenHost {
         host: address.parse().unwrap(),
@@ -284,7 +284,7 @@ fn broken_hosts_are_remembered_for_their_time_and_forgotten_on_request() {
     meta.now = 1500;
     let third = [host("[2001:db8::1]:25", 2000)];
     assert_eq!(meta.change(&Change::broken_tls(&third)), Answer::Done);
-    assert_eq!(meta.cluster().broken_tls.len(), 2, "the first has had its time");
+    assert_eq!(meta.cluster().broken_tls.len(), 2, "the first record has expired");
     assert_eq!(meta.change(&Change::forget_broken_tls("192.0.2.2")), Answer::Changed(1));
     assert_eq!(meta.change(&Change::forget_broken_tls("MX.example.com")), Answer::Changed(1));
     assert_eq!(meta.change(&Change::forget_broken_tls("*")), Answer::Changed(0));
@@ -303,7 +303,7 @@ fn the_newest_ticket_secrets_are_kept() {
     assert_eq!(kept, [3, 4, 5]);
 }
 
-/// Something that may be asked of a cluster at any time.
+/// A random action on the cluster metadata.
 #[derive(Clone, Debug)]
 enum Ask {
     Join,
@@ -333,8 +333,8 @@ fn ask() -> impl proptest::strategy::Strategy<Value = Ask> {
 proptest::proptest! {
     #![proptest_config(proptest::prelude::ProptestConfig::with_cases(2000))]
 
-    /// Whatever is asked in whatever order: numbers are given once, placements name members only,
-    /// somebody stays, and a restart reads the same (checked at every step).
+    /// For any sequence of actions: node ids are unique, placements include only members, at least
+    /// one member remains, and a restart reads the same state (checked at every step).
     #[test]
     fn no_order_of_changes_breaks_the_cluster(asked in proptest::collection::vec(ask(), 1..40)) {
         let mut meta = Meta::founded();
@@ -343,7 +343,7 @@ proptest::proptest! {
             match ask {
                 Ask::Join => {
                     if let Answer::Number(number) = meta.join() {
-                        assert!(given.insert(number), "{number} was given twice");
+                        assert!(given.insert(number), "node id {number} was assigned twice");
                     }
                 }
                 Ask::Stand(node, standing) => {
@@ -375,7 +375,7 @@ proptest::proptest! {
 }
 
 #[test]
-fn credentials_are_taken_back_by_name_or_number_and_forgotten_when_they_expire() {
+fn operator_certificates_are_revoked_by_name_or_serial_and_dropped_on_expiry() {
     let mut meta = Meta::founded();
     let serial = |n: u8| Serial(vec![n; 4]);
     let pass = |name: &str, life| OperatorPass {
@@ -391,7 +391,7 @@ fn credentials_are_taken_back_by_name_or_number_and_forgotten_when_they_expire()
         assert_eq!(meta.change(&add), Answer::Done);
     }
     let again = Change::add_pass(&serial(1), &pass("eve", now + 1000));
-    assert_eq!(meta.change(&again), Answer::Refused, "numbers are given once");
+    assert_eq!(meta.change(&again), Answer::Refused, "serial numbers are unique");
     assert_eq!(meta.change(&Change::revoke_serial(&serial(2))), Answer::Changed(1));
     assert_eq!(meta.change(&Change::revoke_operator("anna")), Answer::Changed(1));
     assert_eq!(meta.change(&Change::revoke_operator("anna")), Answer::Changed(0));
@@ -418,7 +418,7 @@ fn policy(domain: &str, expires_at: u64) -> StsPolicy {
 }
 
 #[test]
-fn policies_are_kept_replaced_forgotten_and_expire() {
+fn sts_policies_are_stored_replaced_cleared_and_expired() {
     let mut meta = Meta::new();
     let names =
         |meta: &Meta| -> Vec<String> { meta.cluster().sts_policies.keys().cloned().collect() };
@@ -438,7 +438,7 @@ fn policies_are_kept_replaced_forgotten_and_expire() {
 }
 
 #[test]
-fn policies_beyond_the_room_push_out_those_that_end_first() {
+fn a_full_policy_cache_evicts_the_policies_that_expire_first() {
     let mut meta = Meta::new();
     let large = "x".repeat(5 << 20);
     for (name, end) in [("a", 3000), ("b", 2000), ("c", 4000), ("d", 5000)] {
@@ -487,7 +487,7 @@ fn counts_of_all_nodes_are_added_up_and_a_batch_counts_once() {
     assert_eq!(meta.count(1, 9, vec![counted(100, "a.test", 2)]), Answer::Number(10));
     assert_eq!(meta.count(1, 11, vec![counted(100, "a.test", 1)]), Answer::Done);
     assert_eq!(meta.successes(100, "a.test"), Some(6));
-    // Neither a day that is long over, nor one that has not come.
+    // Counts for a day long past or in the future are ignored.
     meta.count(1, 12, vec![counted(96, "a.test", 1), counted(102, "a.test", 1)]);
     assert_eq!((meta.successes(96, "a.test"), meta.successes(102, "a.test")), (None, None));
     meta.now = 105 * DAY;
@@ -497,7 +497,7 @@ fn counts_of_all_nodes_are_added_up_and_a_batch_counts_once() {
 }
 
 #[test]
-fn one_node_sends_the_report_of_a_day_that_is_over() {
+fn only_one_node_sends_the_report_of_a_completed_day() {
     let mut meta = Meta::new();
     meta.now = 100 * DAY;
     meta.count(1, 1, vec![counted(100, "a.test", 2)]);
@@ -507,19 +507,19 @@ fn one_node_sends_the_report_of_a_day_that_is_over() {
     let end = |node| Change::end_report((100, "a.test"), NodeId(node), "sent");
     assert_eq!(meta.change(&claim(1, u64::MAX, 7)), Answer::Refused, "the day is not over");
     meta.now = 101 * DAY;
-    assert_eq!(meta.change(&end(1)), Answer::Refused, "nobody has claimed it");
+    assert_eq!(meta.change(&end(1)), Answer::Refused, "no node has claimed it");
     assert_eq!(meta.change(&claim(1, 101 * DAY + 10, 7)), Answer::Done);
     assert_eq!(meta.change(&claim(2, 101 * DAY + 10, 8)), Answer::Refused);
     meta.now += 10;
-    assert_eq!(meta.change(&claim(2, 102 * DAY, 8)), Answer::Done, "the first one took too long");
+    assert_eq!(meta.change(&claim(2, 102 * DAY, 8)), Answer::Done, "the first claim has expired");
     let row = meta.tls_day(100, "a.test");
     assert_eq!(row.message_id.as_ref(), 7u128.to_be_bytes(), "the message stays the same");
-    assert_eq!(row.silences, 1, "whether it was sent, the first one has not said");
+    assert_eq!(row.silences, 1, "the first node never reported an outcome");
     assert_eq!(meta.change(&end(1)), Answer::Refused);
     let untaken = |node| Change::untaken_report((100, "a.test"), NodeId(node));
     assert_eq!(meta.change(&untaken(1)), Answer::Refused);
     assert_eq!(meta.change(&untaken(2)), Answer::Done);
-    assert_eq!(meta.change(&claim(1, 102 * DAY, 9)), Answer::Refused, "not before its time");
+    assert_eq!(meta.change(&claim(1, 102 * DAY, 9)), Answer::Refused, "the claim has not expired");
     assert_eq!(meta.change(&claim(2, 102 * DAY, 9)), Answer::Done);
     assert_eq!(meta.tls_day(100, "a.test").silences, 1);
     assert_eq!(meta.change(&end(2)), Answer::Done);
@@ -527,11 +527,11 @@ fn one_node_sends_the_report_of_a_day_that_is_over() {
     let ended = ReportState::Ended { at: Timestamp(meta.now), outcome: "sent".to_owned() };
     assert_eq!(meta.report(100, "a.test"), Some(ended));
     assert_eq!(meta.count(1, 2, vec![counted(100, "a.test", 5)]), Answer::Done);
-    assert_eq!(meta.successes(100, "a.test"), Some(2), "what comes late is not counted");
+    assert_eq!(meta.successes(100, "a.test"), Some(2), "late counts are ignored");
 }
 
 #[test]
-fn an_authority_takes_over_when_all_trust_it_and_goes_when_nobody_needs_it() {
+fn a_new_ca_is_activated_once_trusted_and_the_old_one_dropped_once_unused() {
     let mut meta = Meta::founded();
     let next = OtherAuthority {
         certificate_pem: "new".to_owned(),
@@ -544,10 +544,10 @@ fn an_authority_takes_over_when_all_trust_it_and_goes_when_nobody_needs_it() {
         let one = Description { address: "a:1".to_owned(), trust, ..Description::default() };
         assert_eq!(meta.change(&Change::describe(NodeId(1), &one)), Answer::Done);
     };
-    assert_eq!(meta.change(&Change::switch_authority()), Answer::Refused, "there is no other");
+    assert_eq!(meta.change(&Change::switch_authority()), Answer::Refused, "there is no next CA");
     assert_eq!(meta.change(&Change::next_authority(&next)), Answer::Done);
     assert_eq!(meta.change(&Change::next_authority(&next)), Answer::Refused, "one at a time");
-    assert_eq!(meta.change(&Change::switch_authority()), Answer::Refused, "nobody trusts it");
+    assert_eq!(meta.change(&Change::switch_authority()), Answer::Refused, "no member trusts it yet");
     assert_eq!(meta.change(&Change::forget_authority()), Answer::Refused, "it is needed");
     told(&mut meta, "certnewbridge");
     assert_eq!(meta.change(&Change::switch_authority()), Answer::Done);
@@ -565,14 +565,14 @@ fn an_authority_takes_over_when_all_trust_it_and_goes_when_nobody_needs_it() {
 }
 
 #[test]
-fn cold_virtual_mtas_have_their_number_on_each_day_and_begin_anew_after_a_month() {
+fn warm_up_quotas_apply_per_day_and_restart_after_a_month_unused() {
     const DAY: u64 = 86_400_000;
     let mut meta = Meta::new();
     for (today, day, domain, given) in [
         (100, 100, "a", Answer::Number(2)),
         (100, 100, "a", Answer::Number(0)),
         (100, 100, "b", Answer::Number(2)),
-        // East of here the next day has begun.
+        // The next day has already begun in a time zone further east.
         (100, 101, "a", Answer::Number(5)),
         (101, 101, "a", Answer::Number(0)),
         (101, 103, "a", Answer::Refused),
@@ -585,8 +585,8 @@ fn cold_virtual_mtas_have_their_number_on_each_day_and_begin_anew_after_a_month(
         assert_eq!(meta.change(&claim), given, "{domain} on {day}");
     }
     let row = |domain| meta.state.get(Table::State, &keys::warm_up(domain, "cold")).unwrap();
-    assert!(row("a").is_some() && row("b").is_none(), "what is old goes");
-    assert_eq!(meta.cluster().index, 0, "who watches the cluster is not disturbed");
+    assert!(row("a").is_some() && row("b").is_none(), "unused counters are deleted");
+    assert_eq!(meta.cluster().index, 0, "cluster watchers are not notified");
 }
 
 #[test]
@@ -599,7 +599,7 @@ fn zones_and_the_replication_factor_are_stored_from_level_two_on() {
     let before = meta.state.clone();
     assert_eq!(meta.change(&Change::describe(NodeId(1), &zoned)), Answer::Done);
     assert_eq!(meta.change(&five), Answer::Refused);
-    assert_eq!(meta.state, before, "level 1 has the rows that an older program writes");
+    assert_eq!(meta.state, before, "level 1 must keep the rows that an older version writes");
 
     assert_eq!(meta.change(&Change::raise_level(2)), Answer::Done);
     assert_eq!(meta.change(&Change::describe(NodeId(1), &zoned)), Answer::Done);

@@ -1,4 +1,4 @@
-//! Applies words about restraints on queues.
+//! Applying throttle settings: back-off modes of queues, and disabled source addresses.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::{decode, keys};
 use crate::machine::{Answer, Changes, MachineError, Table, View};
 use crate::meta::model::{self, BadRow, Cluster, read_word, word_row};
 
-/// Reads the state.
+/// Loads the throttle settings from the state.
 pub(super) fn open(view: &dyn View, cluster: &mut Cluster) -> Result<(), MachineError> {
     let words = Arc::make_mut(&mut cluster.restraints);
     each(view, keys::WORDS, |_, value| {
@@ -21,7 +21,7 @@ pub(super) fn open(view: &dyn View, cluster: &mut Cluster) -> Result<(), Machine
     })
 }
 
-/// Takes the words that count; gives their number.
+/// Applies the acceptable settings of a change and returns their number.
 pub(super) fn restrain(
     cluster: &mut Cluster,
     at: At,

@@ -1,4 +1,5 @@
-//! Applies what concerns encryption: MTA-STS policies, counts of TLS reports, who sends them.
+//! Applying changes to the shared TLS state: MTA-STS policies, TLS report counters, and claims to
+//! send a report.
 
 use std::sync::Arc;
 
@@ -14,16 +15,16 @@ use crate::machine::{Answer, Changes, MachineError, Table, View};
 use crate::meta::model::tls::{ReportState, StsPolicy, TlsDay, add, day_of};
 use crate::meta::model::{BadRow, Cluster};
 
-/// Policies that are kept; of more, those that end first go.
+/// The maximum number of cached policies; beyond it, those that expire first are evicted.
 const POLICIES: usize = 10_000;
-/// Bytes of all policies together.
+/// The maximum total size of the cached policies.
 const POLICY_BYTES: usize = 16 << 20;
-/// Days and domains that are counted apart; more are not counted.
+/// The maximum number of (day, domain) pairs with counters; further pairs are not counted.
 const DAYS: usize = 20_000;
-/// Days are kept so long after their end, sent or not.
+/// How many days a day's counters are kept after it ends, whether or not its report was sent.
 const KEEP_DAYS: u32 = 4;
 
-/// Reads the state.
+/// Loads the MTA-STS policies and TLS report states from the state.
 pub(super) fn open(view: &dyn View, cluster: &mut Cluster) -> Result<(), MachineError> {
     let policies = Arc::make_mut(&mut cluster.sts_policies);
     each(view, keys::STS, |_, value| {
@@ -43,7 +44,7 @@ fn is_domain(name: &str) -> bool {
     (1..=253).contains(&name.len())
 }
 
-/// Keeps or forgets policies.
+/// Stores or removes cached MTA-STS policies.
 pub(super) fn policies(
     cluster: &mut Cluster,
     at: At,
@@ -82,8 +83,8 @@ pub(super) fn policies(
     Ok(Answer::Done)
 }
 
-/// Adds what a node has counted. Also tells whether what is shown of the cluster has changed:
-/// counts alone are not.
+/// Adds a node's batch of counts. Also returns whether the published metadata changed; the counts
+/// themselves are not published.
 pub(super) fn count(
     cluster: &mut Cluster,
     at: At,
@@ -92,7 +93,7 @@ pub(super) fn count(
 ) -> Result<(Answer, bool), MachineError> {
     let mark = keys::tls_mark(NodeId(told.node_id));
     if let Some(last) = changes.get(Table::State, &mark)? {
-        let last = last.as_slice().try_into().map_err(|_| BadRow("a mark of counts"))?;
+        let last = last.as_slice().try_into().map_err(|_| BadRow("the sequence number of TLS counts"))?;
         let last = u64::from_be_bytes(last);
         if told.sequence <= last {
             return Ok((Answer::Number(last), false));
@@ -108,7 +109,7 @@ pub(super) fn count(
         let key = (more.day, more.domain.clone());
         let row = keys::tls_day(key.0, &key.1);
         let mut day = match cluster.tls_days.get(&key) {
-            // What comes when the report is gone belongs to no report.
+            // Counts that arrive after the report was sent are dropped.
             Some(ReportState::Ended { .. }) => continue,
             Some(_) => match changes.get(Table::State, &row)? {
                 Some(value) => decode(&value)?,
@@ -128,12 +129,13 @@ pub(super) fn count(
     Ok((Answer::Done, shown))
 }
 
-/// Are counts of `day` still taken `today`?
+/// Whether counts for `day` are still accepted on `today`.
 pub const fn is_kept(day: u32, today: u32) -> bool {
     day <= today.saturating_add(1) && day.saturating_add(KEEP_DAYS) > today
 }
 
-/// Adds a day of a backup, unless the cluster has counted that day and domain itself.
+/// Restores a day's counters from a backup, unless the cluster already has counters for that day
+/// and domain.
 pub(super) fn restore(cluster: &mut Cluster, at: At, day: &TlsDay, changes: &mut dyn Changes) {
     let is_new = !cluster.tls_days.contains_key(&(day.day, day.domain.clone()));
     let fits = cluster.tls_days.len() < DAYS && is_domain(&day.domain);
@@ -142,7 +144,7 @@ pub(super) fn restore(cluster: &mut Cluster, at: At, day: &TlsDay, changes: &mut
     }
 }
 
-/// Forgets days that are long over. True when there were any.
+/// Deletes the counters of days past their retention. Returns whether there were any.
 fn expire(cluster: &mut Cluster, today: u32, changes: &mut dyn Changes) -> bool {
     let first = today.saturating_sub(KEEP_DAYS);
     if cluster.tls_days.first_key_value().is_none_or(|((day, _), _)| *day >= first) {
@@ -157,7 +159,7 @@ fn expire(cluster: &mut Cluster, today: u32, changes: &mut dyn Changes) -> bool 
     true
 }
 
-/// The row of a day whose report is not sent yet.
+/// Reads the counters of a day and domain whose report has not been sent yet.
 fn open_day(
     cluster: &Cluster,
     (day, domain): (u32, &str),
@@ -179,7 +181,7 @@ fn put_day(cluster: &mut Cluster, day: &TlsDay, changes: &mut dyn Changes) {
     days.insert((day.day, day.domain.clone()), ReportState::of(day));
 }
 
-/// Gives the report of a day that is over to a node.
+/// Assigns the report of a completed day to a node.
 pub(super) fn claim(
     cluster: &mut Cluster,
     at: At,
@@ -210,7 +212,7 @@ pub(super) fn claim(
     Ok(Answer::Done)
 }
 
-/// Notes what became of a report.
+/// Records the outcome of a report.
 pub(super) fn end(
     cluster: &mut Cluster,
     at: At,

@@ -1,4 +1,4 @@
-//! Stores the replication factor.
+//! The replication factor in the meta group's state.
 
 use super::keys;
 use super::members::number;
@@ -14,7 +14,8 @@ pub(super) fn open(view: &dyn View, cluster: &mut Cluster) -> Result<(), Machine
     Ok(())
 }
 
-/// Sets the replication factor. At level 1 it is refused, as by a program that does not know it.
+/// Sets the replication factor. At level 1 this is refused, to match older versions that do not
+/// know the command.
 pub(super) fn set_factor(cluster: &mut Cluster, voters: u64, changes: &mut dyn Changes) -> Answer {
     let factor = ReplicationFactor::new(voters).filter(|_| cluster.supports_topology());
     let Some(factor) = factor else { return Answer::Refused };

@@ -1,4 +1,4 @@
-//! Applies what nodes take of the mail that cold virtual MTAs may send.
+//! Applying warm-up quota claims: grants nodes shares of the daily limits of cold virtual MTAs.
 
 use convoy_base::DAYS_MAX;
 use convoy_base::clock::Timestamp;
@@ -12,20 +12,23 @@ use crate::machine::{Answer, Changes, MachineError, Table};
 use crate::meta::model::tls::day_of;
 use crate::meta::model::warm_up::give;
 
-/// Pairs of a cold virtual MTA and a domain that are counted; mail to more domains does not go by it.
+/// The maximum number of (cold virtual MTA, domain) pairs with counters. Mail to further domains
+/// does not use the cold virtual MTA.
 const PAIRS: u32 = 100_000;
-/// A pair that was not used for so many days begins anew: receivers have forgotten the address.
+/// A pair unused for this many days restarts its warm-up, because receivers will have forgotten the
+/// address.
 const KEEP_DAYS: u32 = 30;
-/// Bytes of both names.
+/// The maximum combined length of the domain and the virtual MTA name.
 const NAMES_BYTES: usize = 1000;
 
-/// Gives a node a part of what is left of the day.
+/// Grants a node a share of the day's remaining quota.
 pub(super) fn claim(
     at: At,
     claim: &ClaimWarmUp,
     changes: &mut dyn Changes,
 ) -> Result<Answer, MachineError> {
-    // Where the node is, it may be a day earlier or later. Anything else is a clock that is wrong.
+    // The node's time zone may put it a day earlier or later. A larger difference means that its
+    // clock is wrong.
     let in_time = claim.day.abs_diff(day_of(Timestamp(at.proposed_at))) <= 1;
     let has_schedule = (1..=DAYS_MAX).contains(&claim.schedule.len());
     if !in_time || !has_schedule || claim.domain.len() + claim.vmta.len() > NAMES_BYTES {
@@ -47,17 +50,17 @@ pub(super) fn claim(
     Ok(Answer::Number(part))
 }
 
-/// Was the pair used recently enough to be remembered on this day?
+/// Whether the pair was used recently enough to be kept on `today`.
 pub const fn is_kept(row: &WarmUp, today: u32) -> bool {
     row.day.saturating_add(KEEP_DAYS) >= today
 }
 
-/// Adds a row of a backup, unless there are too many pairs.
+/// Restores a counter from a backup, unless there are too many pairs.
 pub(super) fn restore(saved: WarmUp, changes: &mut dyn Changes) -> Result<(), MachineError> {
     if saved.domain.len() + saved.vmta.len() > NAMES_BYTES {
         return Ok(());
     }
-    // Day 0 expires nothing.
+    // Passing day 0 reads the summary without expiring any counter.
     let tally = up_to_date(0, changes)?;
     let key = keys::warm_up(&saved.domain, &saved.vmta);
     let row = match changes.get(Table::State, &key)? {
@@ -72,14 +75,15 @@ pub(super) fn restore(saved: WarmUp, changes: &mut dyn Changes) -> Result<(), Ma
     Ok(())
 }
 
-/// Two rows of one pair: the earlier start, with the count of the later day, or the higher count of
-/// the same day.
+/// Merges two rows of the same pair: takes the earlier start, and the count of the later day (the
+/// higher count if the days are equal).
 pub fn merged(known: &WarmUp, saved: &WarmUp) -> WarmUp {
     let later = if (saved.day, saved.given) > (known.day, known.given) { saved } else { known };
     WarmUp { first_day: known.first_day.min(saved.first_day), ..later.clone() }
 }
 
-/// The tally on this day. The first claim of a day removes what was not used for long.
+/// Returns the summary of all counters as of `day`. The first claim of each day deletes the
+/// counters that have long been unused.
 fn up_to_date(day: u32, changes: &mut dyn Changes) -> Result<WarmUpTally, MachineError> {
     let known = changes.get(Table::State, keys::WARM_UP_TALLY)?;
     let tally: WarmUpTally = known.map(|row| decode(&row)).transpose()?.unwrap_or_default();

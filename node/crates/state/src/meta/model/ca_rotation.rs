@@ -1,24 +1,26 @@
-//! How one authority takes the place of another.
+//! CA rotation: replacing the cluster's certificate authority while the cluster runs.
 //!
-//! First every member learns to trust the next one; when all do, it is used, and members get new
-//! certificates from it; when all have one and an administrator says so, the former one is
-//! forgotten. What a member has taken up it says by a mark over all certificates that it trusts.
+//! First every member adds the next CA to its trust store. Once all have done so, that CA becomes
+//! active and issues new certificates to the members. When all have one and an administrator
+//! confirms, the previous CA is dropped. Each member reports its progress as a fingerprint of all
+//! the certificates that it trusts.
 
 use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
 
 use super::*;
 
-/// The other authority, while one takes the place of another.
+/// The inactive CA during a rotation: the next CA before the switch, the previous one after it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct OtherAuthority {
-    /// Its certificate.
+    /// The CA certificate.
     pub certificate_pem: String,
-    /// The key of the next one; none of a former one.
+    /// The private key of the next CA; `None` for the previous CA.
     pub key_pem: Option<String>,
-    /// The newer one as the older one certifies it: for those who know only the older one.
+    /// The newer CA's certificate cross-signed by the older CA, for peers that trust only the older
+    /// one.
     pub bridge_pem: String,
-    /// When it was made, or when it was replaced.
+    /// When the next CA was created, or when the previous CA was replaced.
     pub since: Timestamp,
 }
 
@@ -29,15 +31,16 @@ impl fmt::Debug for OtherAuthority {
     }
 }
 
-/// Stands for certificates as a node has taken them up.
+/// Returns a short fingerprint of a PEM bundle, by which a node reports the CA certificates that it
+/// trusts.
 #[must_use]
 pub fn trust_mark(pem: &str) -> String {
     HEXLOWER.encode(&Sha256::digest(pem.as_bytes())[..8])
 }
 
 impl Identity {
-    /// The certificates that members trust: that of the authority in use first, then that of the
-    /// other one and the bridge between them.
+    /// The certificates that members must trust: the active CA first, then the inactive CA and the
+    /// cross-signed certificate.
     #[must_use]
     pub fn trusted_pem(&self) -> String {
         let other = self.other.as_ref();
@@ -47,14 +50,14 @@ impl Identity {
 }
 
 impl Cluster {
-    /// Members that have not taken up the authorities as they are.
+    /// The members that have not yet loaded the current set of CA certificates.
     pub fn distrustful(&self) -> impl Iterator<Item = NodeId> + '_ {
         let mark = self.identity.as_ref().map(|identity| trust_mark(&identity.trusted_pem()));
         let behind = move |(_, member): &(&NodeId, &Member)| Some(&member.trust) != mark.as_ref();
         self.members.iter().filter(behind).map(|(node, _)| *node)
     }
 
-    /// Does every member trust an authority that waits for that?
+    /// Whether a next CA is pending and every member trusts it.
     #[must_use]
     pub fn may_switch_authority(&self) -> bool {
         let other = self.identity.as_ref().and_then(|identity| identity.other.as_ref());
@@ -63,19 +66,19 @@ impl Cluster {
 }
 
 impl Change {
-    /// Names the next authority. Refused while another one is on its way in or out.
+    /// Starts a rotation by announcing the next CA. Refused while another rotation is in progress.
     #[must_use]
     pub fn next_authority(next: &OtherAuthority) -> Self {
         change(Kind::NextAuthority(next.into()))
     }
 
-    /// Lets the next authority take over. Refused while a member does not trust it.
+    /// Makes the next CA the active one. Refused while any member does not trust it.
     #[must_use]
     pub fn switch_authority() -> Self {
         change(Kind::SwitchAuthority(proto::cluster_change::SwitchAuthority {}))
     }
 
-    /// Forgets the former authority. Refused while a member has a certificate from it.
+    /// Drops the previous CA. Refused while any member still has a certificate issued by it.
     #[must_use]
     pub fn forget_authority() -> Self {
         change(Kind::ForgetAuthority(proto::cluster_change::ForgetAuthority {}))

@@ -1,10 +1,10 @@
-//! Between what is known of the cluster and the rows that keep it.
+//! Conversions between the cluster metadata types and their protobuf rows.
 
 use super::*;
 
 /// A row of the meta group cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0} of the cluster's state")]
+#[error("cannot read {0} in the cluster state")]
 pub struct BadRow(pub(crate) &'static str);
 
 pub(crate) fn octets(address: IpAddr) -> bytes::Bytes {
@@ -73,13 +73,13 @@ pub(crate) fn standing(number: i32) -> Option<Standing> {
 }
 
 impl Placement {
-    /// Does it name this node?
+    /// Whether `node` is a voter or learner in this placement.
     #[must_use]
     pub fn names(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.learners.contains(&node)
     }
 
-    /// Are its nodes the same, in the same order?
+    /// Whether both placements have the same nodes in the same order.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         self.voters == other.voters && self.learners == other.learners
@@ -87,7 +87,7 @@ impl Placement {
 }
 
 impl Member {
-    /// What it said of itself.
+    /// The properties that the member last reported about itself.
     #[must_use]
     pub fn description(&self) -> Description {
         Description {
@@ -105,7 +105,7 @@ impl Member {
         }
     }
 
-    /// May it lead and take mail?
+    /// Whether the member may lead groups and accept mail.
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.standing == Standing::Active && !self.leaving
@@ -136,7 +136,7 @@ impl Member {
         Ok(Self {
             address: row.address,
             name: row.name,
-            standing: standing(row.standing).ok_or(BadRow("the standing of a member"))?,
+            standing: standing(row.standing).ok_or(BadRow("the state of a member"))?,
             level: row.level,
             version: row.version,
             egress_addresses: addresses(&row.egress_addresses)?,
@@ -201,7 +201,7 @@ impl From<proto::Configuration> for Configuration {
 }
 
 impl Configuration {
-    /// Without the texts.
+    /// Returns this version's metadata, without its files.
     #[must_use]
     pub fn note(&self) -> VersionNote {
         VersionNote {

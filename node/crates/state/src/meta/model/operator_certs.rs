@@ -1,4 +1,4 @@
-//! Credentials of operators: which were made, and which were taken back.
+//! Operator certificates: the records of those issued and revoked.
 
 use convoy_base::id::Role;
 use data_encoding::HEXLOWER_PERMISSIVE;
@@ -15,9 +15,9 @@ impl fmt::Display for Serial {
     }
 }
 
-/// The text is no serial number.
+/// The text is not a valid serial number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a serial number has pairs of hexadecimal digits")]
+#[error("a serial number consists of pairs of hexadecimal digits")]
 pub struct NoSerial;
 
 impl std::str::FromStr for Serial {
@@ -29,18 +29,18 @@ impl std::str::FromStr for Serial {
     }
 }
 
-/// Credentials of an operator.
+/// The record of an operator certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperatorPass {
-    /// Whose.
+    /// The operator's name.
     pub name: String,
-    /// What they allow.
+    /// The role that the certificate grants.
     pub role: Role,
-    /// When they were made.
+    /// When the certificate was issued.
     pub made_at: Timestamp,
-    /// Not good any more from then on.
+    /// When the certificate expires.
     pub expires_at: Timestamp,
-    /// When they were taken back.
+    /// When the certificate was revoked, if it was.
     pub revoked_at: Option<Timestamp>,
 }
 
@@ -69,8 +69,8 @@ impl OperatorPass {
 }
 
 impl Cluster {
-    /// Were credentials with this serial number taken back? Nothing is known of those that have
-    /// expired.
+    /// Whether the certificate with this serial number is revoked. Expired certificates are not
+    /// tracked.
     #[must_use]
     pub fn is_revoked(&self, serial: &Serial) -> bool {
         self.passes.get(serial).is_some_and(|pass| pass.revoked_at.is_some())
@@ -78,20 +78,21 @@ impl Cluster {
 }
 
 impl Change {
-    /// Notes credentials that are made. Refused when there are too many.
+    /// Records a newly issued operator certificate. Refused if there are too many.
     #[must_use]
     pub fn add_pass(serial: &Serial, pass: &OperatorPass) -> Self {
         change(Kind::AddPass(pass.row(serial)))
     }
 
-    /// Takes back the credentials of an operator; gives their number.
+    /// Revokes all certificates of an operator and yields their number.
     #[must_use]
     pub fn revoke_operator(name: &str) -> Self {
         let (name, serial) = (name.to_owned(), bytes::Bytes::new());
         change(Kind::RevokePasses(proto::cluster_change::RevokePasses { name, serial }))
     }
 
-    /// Takes back one; gives how many that were.
+    /// Revokes the certificate with this serial number and yields the number of certificates
+    /// revoked.
     #[must_use]
     pub fn revoke_serial(serial: &Serial) -> Self {
         let (name, serial) = (String::new(), serial.0.clone().into());

@@ -1,27 +1,28 @@
-//! Words about restraints on queues, as they are proposed and kept.
+//! Proposing and storing throttle settings: back-off modes of queues, and disabled source
+//! addresses.
 
 use super::codec::{address, octets};
 use super::*;
 use crate::meta::throttle::{End, Restraints, Subject, Word};
 
-/// How the end of a restraint is written that has none.
+/// The stored end time of a setting that never expires.
 const NEVER: u64 = u64::MAX;
 
-/// A word on its way into the log.
+/// A proposed throttle setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Said {
-    /// What it is about.
+    /// The queues, and optionally the source address, that the setting applies to.
     pub subject: Subject,
-    /// The word. Its index is given to it by the log.
+    /// The setting. Its index is assigned when the log entry is applied.
     pub word: Word,
-    /// It counts only if the last word about its queue has this index, 0 if there is none. An
-    /// operator's counts in any case.
+    /// Makes the change conditional: it applies only if the queue's latest setting has this index
+    /// (0 if there is none). An operator's change has `None` and always applies.
     pub instead_of: Option<u64>,
 }
 
 impl Change {
-    /// Says words about restraints; gives how many were taken. The others came late, or there is no
-    /// place for them.
+    /// Applies throttle settings and yields how many were accepted. The others were stale or
+    /// exceeded the limit on the number of settings.
     #[must_use]
     pub fn restrain(said: &[Said]) -> Self {
         let said = said.iter().map(|one| proto::cluster_change::Said {
@@ -32,7 +33,7 @@ impl Change {
     }
 }
 
-/// A word as a row.
+/// Encodes a throttle setting as a row.
 pub(crate) fn row(subject: &Subject, word: &Word) -> proto::Restraint {
     proto::Restraint {
         source: subject.source.map(octets).unwrap_or_default(),
@@ -49,7 +50,7 @@ pub(crate) fn row(subject: &Subject, word: &Word) -> proto::Restraint {
     }
 }
 
-/// Reads a row.
+/// Decodes a throttle setting from its row.
 pub fn read(row: proto::Restraint) -> Result<(Subject, Word), BadRow> {
     let source = match row.source.is_empty() {
         true => None,
@@ -64,11 +65,11 @@ pub fn read(row: proto::Restraint) -> Result<(Subject, Word), BadRow> {
     Ok((Subject { source, queues: row.queues }, Word { holds, since, end, reason, index }))
 }
 
-/// Words of one entry are told apart by the low bits of their index.
+/// The number of low bits of a setting's index that distinguish the settings of one log entry.
 const IN_ENTRY_BITS: u32 = 16;
 
-/// Takes the words that count, out of the log entry with this index, and tells what has changed;
-/// gives their number.
+/// Applies the acceptable settings of the log entry with index `entry`, calls `changed` for each
+/// setting added or removed, and returns how many were accepted.
 pub fn restrain(
     restraints: &mut Restraints,
     entry: u64,

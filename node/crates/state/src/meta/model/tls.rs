@@ -1,4 +1,5 @@
-//! What all nodes know together of encryption: MTA-STS policies, and the counts of TLS reports.
+//! TLS state shared by all nodes: cached MTA-STS policies and the counters for TLS reports
+//! (TLSRPT).
 
 use std::collections::BTreeMap;
 
@@ -9,13 +10,13 @@ use proto::cluster_change::Kind;
 
 use super::{Change, change, proto};
 
-/// Policies that are told apart towards one domain on one day.
+/// The maximum number of distinct policies counted per domain and day.
 const POLICIES: usize = 8;
-/// Kinds of failures that are told apart towards one domain on one day.
+/// The maximum number of distinct failure details counted per domain and day.
 const DETAILS: usize = 32;
-/// Characters of the reason of a failure that are kept.
+/// The length, in characters, to which a failure reason is truncated.
 const DETAIL_CHARS: usize = 200;
-/// Milliseconds of a day.
+/// The length of a day in milliseconds.
 const DAY: u64 = 86_400_000;
 
 /// A domain's MTA-STS policy as it was fetched.
@@ -23,13 +24,13 @@ const DAY: u64 = 86_400_000;
 pub struct StsPolicy {
     /// The domain, lower case, A-labels.
     pub domain: String,
-    /// The version that its TXT record named.
+    /// The policy id from the domain's TXT record.
     pub id: String,
     /// The policy's text.
     pub text: String,
-    /// When it was fetched.
+    /// When the policy was fetched.
     pub fetched_at: Timestamp,
-    /// Believed until then.
+    /// When the cached policy expires.
     pub expires_at: Timestamp,
 }
 
@@ -57,29 +58,29 @@ impl From<proto::StsPolicy> for StsPolicy {
     }
 }
 
-/// What has become of the report of a domain and day.
+/// The state of the TLS report for one domain and day.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReportState {
-    /// Nothing: its day is not over, or nobody came to it yet.
+    /// Not sent yet: the day is not over, or no node has claimed the report.
     Counting,
-    /// A node is about to send it.
+    /// A node has claimed the report and is about to send it.
     Claimed {
-        /// Which.
+        /// The node that holds the claim.
         by: NodeId,
-        /// Then another one may.
+        /// When the claim expires and another node may take over.
         until: Timestamp,
     },
-    /// It was sent, or will not be.
+    /// The report was sent or abandoned.
     Ended {
-        /// When.
+        /// When the report was sent or abandoned.
         at: Timestamp,
-        /// What became of it, for people.
+        /// A human-readable description of the outcome.
         outcome: String,
     },
 }
 
 impl ReportState {
-    /// The state that a row holds.
+    /// Derives the state from a stored row.
     #[must_use]
     pub fn of(row: &TlsDay) -> Self {
         match (row.ended_at, row.claimed_by) {
@@ -102,7 +103,7 @@ pub const fn day_start(day: u32) -> Timestamp {
     Timestamp(day as u64 * DAY)
 }
 
-/// Adds what was counted towards the same domain on the same day.
+/// Merges further counts for the same domain and day into `day`.
 pub fn add(day: &mut TlsDay, more: Vec<TlsPolicyCounts>) {
     for counts in more {
         let same = |known: &TlsPolicyCounts| {
@@ -136,8 +137,8 @@ pub fn add(day: &mut TlsDay, more: Vec<TlsPolicyCounts>) {
     }
 }
 
-/// Adds failures to those of the same kind; without room for another kind, to those of the same
-/// result without particulars.
+/// Merges failures into the entry with the same details. Once the limit on distinct details is
+/// reached, they are merged into an entry that has only the result type.
 fn add_detail(known: &mut Vec<TlsFailure>, mut more: TlsFailure, kinds: &mut usize) {
     if more.detail.len() > DETAIL_CHARS {
         more.detail = more.detail.chars().take(DETAIL_CHARS).collect();
@@ -154,7 +155,7 @@ fn add_detail(known: &mut Vec<TlsFailure>, mut more: TlsFailure, kinds: &mut usi
         known.push(more);
         return;
     }
-    // The results are few, so that these are too.
+    // There are few result types, so the number of these fallback entries is small too.
     let general = TlsFailure { result: more.result, ..blank(0) };
     match known.iter_mut().find(|one| like(one) == general) {
         Some(same) => same.count = same.count.saturating_add(more.count),
@@ -163,7 +164,7 @@ fn add_detail(known: &mut Vec<TlsFailure>, mut more: TlsFailure, kinds: &mut usi
 }
 
 impl Change {
-    /// Keeps policies.
+    /// Stores MTA-STS policies in the shared cache.
     #[must_use]
     pub fn sts_policies(policies: &[StsPolicy]) -> Self {
         change(Kind::StsPolicies(proto::cluster_change::StsPolicies {
@@ -172,7 +173,7 @@ impl Change {
         }))
     }
 
-    /// Forgets the policy of a domain; `*` for all. Gives their number.
+    /// Removes the cached policy of a domain (`*` for all) and yields the number removed.
     #[must_use]
     pub fn forget_sts_policies(domain: &str) -> Self {
         change(Kind::StsPolicies(proto::cluster_change::StsPolicies {
@@ -181,16 +182,16 @@ impl Change {
         }))
     }
 
-    /// Adds what `node` has counted. `sequence` grows from batch to batch: one that was added
-    /// already gives the number of the last one that was, and adds nothing.
+    /// Adds a batch of counts from `node`. `sequence` increases with each batch. A batch that was
+    /// already added has no effect and yields the sequence number of the last batch added.
     #[must_use]
     pub fn tls_counts(node: NodeId, sequence: u64, days: Vec<TlsDay>) -> Self {
         let node_id = node.0;
         change(Kind::TlsCounts(proto::cluster_change::TlsCounts { node_id, sequence, days }))
     }
 
-    /// Claims the report of a day that is over, until then. Refused when it was sent already, or
-    /// another node has claimed it.
+    /// Claims the report of a completed day for `node` until `until`. Refused if the report was
+    /// already sent or another node has claimed it.
     #[must_use]
     pub fn claim_report(
         (day, domain): (u32, &str),
@@ -207,7 +208,7 @@ impl Change {
         }))
     }
 
-    /// Says what became of a report that `node` has claimed. Refused when it has not.
+    /// Records the outcome of a report. Refused unless `node` has claimed it.
     #[must_use]
     pub fn end_report((day, domain): (u32, &str), node: NodeId, outcome: &str) -> Self {
         change(Kind::EndReport(proto::cluster_change::EndReport {
@@ -219,8 +220,9 @@ impl Change {
         }))
     }
 
-    /// Says that nobody has taken a report that `node` has claimed: when the claim is over, it is
-    /// tried again. Without a word, it would count as one that may have been taken.
+    /// Records that no destination accepted a report that `node` has claimed, so that it is retried
+    /// when the claim expires. Without this change, the report would be treated as possibly
+    /// delivered.
     #[must_use]
     pub fn untaken_report((day, domain): (u32, &str), node: NodeId) -> Self {
         change(Kind::EndReport(proto::cluster_change::EndReport {
@@ -233,7 +235,7 @@ impl Change {
     }
 }
 
-/// Days that one node has counted and not told yet, by day and domain.
+/// The counts that a node has collected but not yet proposed, by day and domain.
 pub type Days = BTreeMap<(u32, String), TlsDay>;
 
 #[cfg(test)]

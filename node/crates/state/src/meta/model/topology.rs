@@ -1,10 +1,10 @@
-//! What placement depends on besides the list of members: zones and the replication factor.
+//! Cluster topology: the zones and the replication factor that placement takes into account.
 
 use convoy_proto::storage::cluster_change::{Kind, SetReplicationFactor};
 
 use super::{Change, Cluster, REPLICAS, change};
 
-/// The level from which the cluster stores zones and the replication factor.
+/// The first cluster format version that stores zones and the replication factor.
 pub const TOPOLOGY_LEVEL: u32 = 2;
 
 /// How many voters each group has, when there are enough nodes.
@@ -35,7 +35,7 @@ impl ReplicationFactor {
 }
 
 impl Cluster {
-    /// Whether the level allows zones and another replication factor than three.
+    /// Whether the cluster format version supports zones and a replication factor other than three.
     #[must_use]
     pub const fn supports_topology(&self) -> bool {
         self.level >= TOPOLOGY_LEVEL

@@ -1,16 +1,16 @@
-//! How far cold virtual MTAs are with each domain: what of today's mail they may still send.
+//! IP warm-up: the daily quota of each cold virtual MTA for each domain.
 //!
-//! All nodes share it. A node does not ask for each message: it is given a part of what is left,
-//! which is small beside the whole, and which is lost when the node goes away. So a day may end with
-//! fewer messages than it was to have, and never with more.
+//! All nodes share the quota. Instead of asking for each message, a node is granted a small share
+//! of the remainder, which is lost if the node goes away. A day may therefore end below its quota,
+//! but never above it.
 
 pub use convoy_proto::storage::WarmUp;
 
 use super::{Change, change, proto};
 use proto::cluster_change::{ClaimWarmUp, Kind};
 
-/// Into how many parts a day's messages are given away at most, unless more of them wait. A limit
-/// below it is given message by message.
+/// A grant is at least the daily limit divided by this number, and larger if more recipients are
+/// waiting. A limit below this number is granted message by message.
 const PARTS: u64 = 50;
 
 /// How many recipients may get mail on a day. The last value of the schedule repeats.
@@ -20,14 +20,14 @@ pub fn limit_on(row: &WarmUp, day: u32) -> u64 {
     row.schedule.get(passed).or_else(|| row.schedule.last()).copied().unwrap_or_default()
 }
 
-/// How many of them were given away.
+/// How much of the limit for `day` has been granted to nodes.
 #[must_use]
 pub const fn given_on(row: &WarmUp, day: u32) -> u64 {
     if row.day == day { row.given } else { 0 }
 }
 
-/// Gives away a part of what is left of the day. The day begins for all nodes when it begins for the
-/// first one: nothing is given twice where their time zones differ.
+/// Grants a share of the day's remaining quota. A new day starts for all nodes as soon as it starts
+/// for one, so that nothing is granted twice when their time zones differ.
 pub(crate) fn give(row: &mut WarmUp, claim: &ClaimWarmUp) -> u64 {
     if claim.day > row.day {
         (row.day, row.given) = (claim.day, 0);
@@ -41,9 +41,9 @@ pub(crate) fn give(row: &mut WarmUp, claim: &ClaimWarmUp) -> u64 {
 }
 
 impl Change {
-    /// Asks for a part of what may go to a domain by a cold virtual MTA on `day`, as it is in the
-    /// node's time zone, for so many recipients that wait. Gives how many may; none when the day has
-    /// no more. Refused where nothing can be counted.
+    /// Requests quota for `wanted` waiting recipients of a domain on a cold virtual MTA; `day` is
+    /// in the node's time zone. Yields the number granted, which is 0 when the day's quota is used
+    /// up. Refused if no counter can be kept for the pair.
     #[must_use]
     pub fn claim_warm_up(
         (domain, vmta): (&str, &str),
@@ -78,15 +78,15 @@ mod tests {
         assert_eq!(limit_on(&WarmUp::default(), 1), 0);
     }
 
-    /// Day, messages that wait and schedule of claims after each other, and what each is given.
+    /// Each tuple is one claim in a sequence: day, waiting messages, schedule and expected grant.
     #[test]
-    fn a_day_is_given_away_in_parts_and_never_exceeded() {
+    fn the_daily_quota_is_granted_in_shares_and_never_exceeded() {
         for claims in [
             &[(7, 1, &[3][..], 1), (7, 1, &[3], 1), (7, 5, &[3], 1), (7, 1, &[3], 0)][..],
             &[(7, 1, &[1000], 20), (7, 100, &[1000], 100), (7, 9000, &[1000], 880)],
-            // Another day, and a node on which it is still the day before.
+            // A new day starts while another node is still on the previous day.
             &[(7, 9, &[3, 5], 3), (8, 1, &[3, 5], 1), (7, 9, &[3, 5], 4), (8, 1, &[3, 5], 0)],
-            // An operator allows more, or less than has gone already.
+            // An operator raises the limit, or lowers it below what was already sent.
             &[(7, 9, &[3], 3), (7, 9, &[5], 2), (7, 9, &[2], 0), (7, 9, &[6], 1)],
             &[(7, 1, &[0], 0), (8, 1, &[0], 0)],
         ] {

@@ -13,8 +13,8 @@ fn queue(name: &str) -> QueueName {
 }
 
 #[test]
-fn the_last_word_about_a_queue_counts() {
-    // What was said, in this order, and who is in back-off mode after it.
+fn the_latest_setting_for_a_queue_wins() {
+    // The settings in order, then the queues that end up in back-off mode and those that do not.
     for (said, held, free) in [
         (&[("a.com/v", true)][..], &["a.com/v", "a.com/V"][..], &["a.com/w", "b.com/v"][..]),
         (&[("a.com/v", true), ("a.com/v", false)], &[], &["a.com/v"]),
@@ -38,7 +38,7 @@ fn the_last_word_about_a_queue_counts() {
 }
 
 #[test]
-fn addresses_are_restrained_apart_from_modes_and_from_each_other() {
+fn source_addresses_are_independent_of_modes_and_of_each_other() {
     let mut all = Restraints::default();
     let [one, two] = [[10, 0, 0, 1], [10, 0, 0, 2]].map(|octets| Some(IpAddr::from(octets)));
     all.say(Subject { source: one, queues: "*/v".to_owned() }, word(1, true), None).unwrap();
@@ -50,12 +50,12 @@ fn addresses_are_restrained_apart_from_modes_and_from_each_other() {
 }
 
 #[test]
-fn of_two_nodes_that_say_the_same_the_first_one_is_heard() {
+fn of_two_concurrent_settings_the_first_wins() {
     let mut all = Restraints::default();
     let subject = || mode("a.com/v");
     assert_eq!(all.say(subject(), word(5, true), Some(0)), Ok(vec![]));
     assert_eq!(all.say(subject(), word(6, true), Some(0)), Err(Unsaid::Late));
-    // The same word once more: its answer was lost.
+    // The same setting is retried because its reply was lost.
     let again = Word { index: 7, ..word(5, true) };
     assert_eq!(all.say(subject(), again, Some(0)), Ok(vec![]));
     assert_eq!(all.get(&subject()).unwrap().index, 5);
@@ -64,7 +64,7 @@ fn of_two_nodes_that_say_the_same_the_first_one_is_heard() {
 }
 
 #[test]
-fn a_word_about_a_pattern_takes_the_place_of_those_that_it_covers() {
+fn a_pattern_setting_replaces_those_that_it_covers() {
     let mut all = Restraints::default();
     for (index, queues) in (1..).zip(["a.com/v", "a.com/w", "b.com/v", "*/w"]) {
         all.say(mode(queues), word(index, true), None).unwrap();
@@ -76,7 +76,7 @@ fn a_word_about_a_pattern_takes_the_place_of_those_that_it_covers() {
 }
 
 #[test]
-fn the_word_that_a_queue_is_free_is_kept_while_it_is_needed() {
+fn a_lifting_setting_is_kept_while_it_is_an_exception_to_a_pattern() {
     let hour = |n: u64| Timestamp(n * 3_600_000);
     let at = |n: u64, holds| Word { since: hour(n), ..word(n + 1, holds) };
     let mut all = Restraints::default();
@@ -88,7 +88,7 @@ fn the_word_that_a_queue_is_free_is_kept_while_it_is_needed() {
 }
 
 #[test]
-fn the_number_of_words_is_bounded_and_freeing_always_works() {
+fn the_number_of_settings_is_bounded_and_lifting_always_works() {
     let mut all = Restraints::default();
     for n in 0..MOST_QUEUES as u64 {
         all.insert(mode(&format!("d{n}/v")), word(n + 1, true));
@@ -101,7 +101,7 @@ fn the_number_of_words_is_bounded_and_freeing_always_works() {
 }
 
 #[test]
-fn a_restraint_ends_when_it_was_said_or_when_the_settings_say() {
+fn a_restriction_expires_at_its_own_or_the_configured_time() {
     let minute = Some(Duration::from_secs(60));
     for (end, configured, ends) in [
         (End::Configured, None, None),

@@ -1,13 +1,14 @@
-//! Possible duplicates: recipients with an attempt whose result is unknown. Format 2 only.
+//! Tracking of possible duplicates: recipients that had an attempt with an unknown result. Format 2
+//! only.
 //!
-//! A mark normally arrives while its recipient is still queued. The recipient then keeps a count of
-//! such attempts, and all its later accounting rows are flagged.
+//! The `MarkUnknown` command normally arrives while the recipient is still queued. The recipient
+//! then keeps a count of such attempts, and all its later accounting rows are flagged.
 //!
-//! If the old leader had no time to tell its peers of an attempt, the mark arrives only when that
+//! If the old leader had no time to report an attempt to its peers, the mark arrives only when that
 //! node restarts, and the new leader may have finished the recipient by then. A tombstone
 //! distinguishes this case from one in which the old leader recorded the result itself. Each term
-//! leaves tombstones for the first recipients that it finishes of those it inherited: interrupted
-//! attempts are due first, so they are among them.
+//! leaves tombstones for the first inherited recipients that it finishes: interrupted attempts are
+//! due first, so they are among them.
 
 use convoy_base::id::Locator;
 use convoy_proto::storage as proto;
@@ -18,9 +19,9 @@ use crate::codec;
 use crate::machine::{MachineError, Table};
 use crate::partition::keys;
 
-/// Tombstones that one term leaves at most.
+/// The maximum number of tombstones written in one Raft term.
 pub(super) const TOMBSTONES_PER_TERM: u64 = 8192;
-/// Tombstones that a partition keeps; each new one beyond that replaces the oldest.
+/// The maximum number of tombstones in a partition; beyond that, each new one replaces the oldest.
 pub(super) const TOMBSTONES: u64 = 4 * TOMBSTONES_PER_TERM;
 
 impl Run<'_> {
@@ -37,7 +38,8 @@ impl Run<'_> {
         }
     }
 
-    /// Counts `attempt` in the row of its recipient, unless the row has it or a later one already.
+    /// Counts `attempt` in its recipient's row, unless the row already records this attempt or a
+    /// later one.
     pub(super) fn count_unknown(
         &mut self,
         row: &mut proto::RecipientRow,
@@ -50,7 +52,8 @@ impl Run<'_> {
         }
     }
 
-    /// Adds an accounting row of the recipient `row`, flagged if it is a possible duplicate.
+    /// Adds an accounting row for the recipient `row`, flagged if the recipient is a possible
+    /// duplicate.
     pub(super) fn recipient_record(
         &mut self,
         row: &proto::RecipientRow,
@@ -62,7 +65,8 @@ impl Run<'_> {
         self.outbox(&codec::flag_possible_duplicate(record))
     }
 
-    /// Leaves a tombstone for a finished recipient that an earlier leader may have sent.
+    /// Writes a tombstone for a finished recipient to which an earlier leader may already have
+    /// delivered.
     pub(super) fn leave_tombstone(
         &mut self,
         at: Locator,
@@ -90,7 +94,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Counts an attempt of `term` whose recipient a later leader has finished. True if it counted.
+    /// Counts an unknown attempt made in `term` as a possible duplicate if a later leader has
+    /// finished its recipient. Returns whether it was counted.
     pub(super) fn count_finished(
         &mut self,
         term: u64,
@@ -103,7 +108,8 @@ impl Run<'_> {
         let key = keys::tombstone(at, number);
         let Some(value) = self.changes.get(Table::State, &key)? else { return Ok(false) };
         let tombstone: proto::Tombstone = decode(value.as_slice())?;
-        // With more attempts than the sender saw, the result of its attempt may be on record.
+        // If the attempt count differs from the one that the sender saw, the result of the sender's
+        // attempt may already have been recorded.
         if tombstone.term <= term || target.attempts != Some(tombstone.attempts) {
             return Ok(false);
         }

@@ -1,4 +1,5 @@
-//! What operators ask: delete, schedule, hold.
+//! Operator commands on queued recipients (delete, schedule, hold), and the marking of unknown
+//! results.
 
 use convoy_base::id::Locator;
 use convoy_proto::storage as proto;
@@ -8,12 +9,12 @@ use crate::codec;
 use crate::machine::{Answer, MachineError};
 
 impl Run<'_> {
-    /// Runs an operation; answers how many recipients it changed.
+    /// Applies an operator command and returns the number of recipients changed.
     pub(super) fn operate(&mut self, operation: proto::Operation) -> Result<Answer, MachineError> {
         use proto::operation::Kind;
         let kind = operation
             .kind
-            .ok_or_else(|| MachineError::Inconsistent("an operation without kind".to_owned()))?;
+            .ok_or_else(|| MachineError::Inconsistent("an operation has no kind".to_owned()))?;
         let changed = match kind {
             Kind::Delete(delete) => {
                 self.each(&delete.targets, |run, at, number, row, target| {
@@ -33,8 +34,9 @@ impl Run<'_> {
         Ok(Answer::Changed(changed))
     }
 
-    /// Notes that the last attempt of these recipients has no known result. A recipient with more
-    /// attempts than were seen has been reported since, and keeps what the report said.
+    /// Records that the last attempt for these recipients has an unknown result. If a recipient has
+    /// more attempts than the sender saw, a result has been recorded since, and that result is
+    /// kept.
     pub(super) fn mark_unknown(
         &mut self,
         unknown: &proto::MarkUnknown,
@@ -46,7 +48,7 @@ impl Run<'_> {
             let at_dot = if target.at == 0 { unknown.at } else { target.at };
             let attempt =
                 proto::UnknownAttempt { term: unknown.term, at: at_dot, node_id: unknown.node_id };
-            // What is known of a later attempt stays.
+            // Do not overwrite the mark of an attempt from a later term.
             if row.unknown.is_some_and(|known| known.term > attempt.term) {
                 return Ok(false);
             }
@@ -61,7 +63,7 @@ impl Run<'_> {
         Ok(Answer::Changed(changed))
     }
 
-    /// Calls `act` for every target that is still open; counts those that it changed.
+    /// Calls `act` for every target that is still open, and returns how many of them it changed.
     fn each(
         &mut self,
         targets: &[proto::Target],

@@ -1,4 +1,4 @@
-//! The machine of a partition: reads entries, runs their commands, keeps the index current.
+//! The partition state machine: decodes entries, applies their commands and updates the index.
 
 use std::sync::Arc;
 
@@ -23,12 +23,12 @@ impl From<Unreadable> for MachineError {
     }
 }
 
-/// Rows of the outbox that are counted at a time.
+/// The maximum number of outbox rows read per page when counting them.
 const ROWS_PAGE: usize = 1024;
-/// Their bytes.
+/// The size limit of one page of outbox rows, in bytes.
 const PAGE_BYTES: usize = 4 << 20;
 
-/// Stops the node when `holds` is false.
+/// Returns an inconsistency error, which stops the node, unless `holds` is true.
 pub(super) fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), MachineError> {
     if holds { Ok(()) } else { Err(MachineError::Inconsistent(what())) }
 }
@@ -38,7 +38,7 @@ pub(super) fn decode<M: Message + Default>(bytes: impl Buf) -> Result<M, Machine
     M::decode(bytes).map_err(|e| MachineError::Inconsistent(e.to_string()))
 }
 
-/// The machine.
+/// The state machine of one partition.
 pub struct PartitionMachine {
     group: GroupId,
     index: Arc<Index>,
@@ -48,7 +48,8 @@ pub struct PartitionMachine {
 }
 
 impl PartitionMachine {
-    /// A machine that keeps the group's figures in `index`, and what is to be sent next in `fresh`.
+    /// Creates a state machine that keeps the partition's statistics in `index` and caches messages
+    /// that are about to be sent in `fresh`.
     pub const fn new(group: GroupId, index: Arc<Index>, fresh: Arc<Fresh>) -> Self {
         Self { group, index, fresh, effects: Vec::new(), news: Vec::new() }
     }
@@ -67,7 +68,7 @@ impl Machine for PartitionMachine {
         entry: &Committed,
         changes: &mut dyn Changes,
     ) -> Result<Vec<Answer>, MachineError> {
-        // What stays encoded is a part of the payload, and no copy.
+        // Fields that stay encoded are slices of the payload, not copies.
         let read: proto::Entry = decode(entry.payload.clone())?;
         let mut run = Run {
             group: self.group,
@@ -98,7 +99,7 @@ impl Machine for PartitionMachine {
     }
 
     fn written(&mut self) -> Result<(), MachineError> {
-        // First, since the index wakes who reads it.
+        // Update the cache first, because updating the index wakes tasks that read the cache.
         let led = self.index.term(self.group).is_some();
         self.fresh.record(led, self.news.drain(..));
         self.index.record(self.group, self.effects.drain(..))
@@ -116,7 +117,8 @@ fn read_counters(view: &dyn View) -> Result<proto::Counters, MachineError> {
     }
 }
 
-/// Bodies of live messages, and pieces of long bodies that are claimed or may still be.
+/// Lists the body parts that are still referenced: the bodies of open messages, and chunks of large
+/// bodies that are claimed or can still be claimed.
 pub fn live_bodies(view: &dyn View, after: u64, upto: u64) -> Result<Vec<BodyPart>, MachineError> {
     let (from, to) = (keys::messages_from(after + 1), keys::messages_from(upto + 1));
     let mut parts = Vec::new();
@@ -124,7 +126,7 @@ pub fn live_bodies(view: &dyn View, after: u64, upto: u64) -> Result<Vec<BodyPar
         let Some(at) = keys::read_message(GroupId::META, &row.key) else { continue };
         let bodies: proto::MessageBodies = decode(row.value.as_slice())?;
         for body in &bodies.body {
-            // Pieces from other entries are found below.
+            // Chunks stored by other entries are collected by the next loop.
             if body.index == at.index {
                 parts.push(part_of(body)?);
             }
@@ -135,7 +137,7 @@ pub fn live_bodies(view: &dyn View, after: u64, upto: u64) -> Result<Vec<BodyPar
         let to = keys::chunk(kind, BodyPart { index: upto + 1, part: 0 });
         for row in view.scan(Table::State, &from, &to, usize::MAX)? {
             let part = keys::read_chunk(&row.key);
-            parts.push(part.ok_or_else(|| MachineError::Inconsistent("key of a chunk".into()))?);
+            parts.push(part.ok_or_else(|| MachineError::Inconsistent("malformed chunk key".into()))?);
         }
     }
     parts.sort_unstable();
@@ -143,21 +145,21 @@ pub fn live_bodies(view: &dyn View, after: u64, upto: u64) -> Result<Vec<BodyPar
     Ok(parts)
 }
 
-/// The part that a reference names.
+/// Converts a stored body reference to a `BodyPart`.
 pub(super) fn part_of(body: &proto::BodyRef) -> Result<BodyPart, MachineError> {
     let part = u16::try_from(body.part)
-        .map_err(|_| MachineError::Inconsistent("number of a body part".to_owned()))?;
+        .map_err(|_| MachineError::Inconsistent("body part number is out of range".to_owned()))?;
     Ok(BodyPart { index: body.index, part })
 }
 
-/// The commands of one entry, running.
+/// The context in which the commands of one log entry are applied.
 pub(super) struct Run<'a> {
     pub(super) group: GroupId,
-    /// Index of the entry.
+    /// The log index of the entry.
     pub(super) index: u64,
-    /// Format of the entry.
+    /// The format version of the entry.
     pub(super) format: u32,
-    /// The proposer's clock.
+    /// When the entry was proposed, by the proposer's clock.
     pub(super) proposed_at: u64,
     /// The body parts that came with the entry.
     pub(super) bodies: &'a [Bytes],
@@ -166,7 +168,7 @@ pub(super) struct Run<'a> {
     pub(super) fresh: &'a Fresh,
     pub(super) effects: &'a mut Vec<Effect>,
     pub(super) news: &'a mut Vec<News>,
-    /// Rows of the outbox made by this entry.
+    /// The number of outbox rows that this entry has created so far.
     rows: u16,
 }
 
@@ -175,7 +177,7 @@ impl Run<'_> {
         use proto::command::Kind;
         let kind = command
             .kind
-            .ok_or_else(|| MachineError::Inconsistent("a command without a kind".to_owned()))?;
+            .ok_or_else(|| MachineError::Inconsistent("a command has no kind".to_owned()))?;
         match kind {
             Kind::Submit(submit) => self.submit(slot, submit),
             Kind::Chunk(chunk) => self.chunk(&chunk),
@@ -191,38 +193,39 @@ impl Run<'_> {
             Kind::Expire(expire) => self.expire(expire.before),
             Kind::MarkUnknown(unknown) => self.mark_unknown(&unknown),
             Kind::SwitchChange(_) | Kind::Cluster(_) => {
-                let what = "a partition was given what belongs to the meta group";
+                let what = "a partition received a command for the meta group";
                 Err(MachineError::Inconsistent(what.to_owned()))
             }
         }
     }
 
-    /// Adds a row of accounting.
+    /// Appends an accounting row to the outbox.
     pub(super) fn outbox(&mut self, record: &[u8]) -> Result<(), MachineError> {
         let at = OutboxPosition { index: self.index, n: self.rows };
         self.changes.insert(Table::Outbox, keys::outbox(at), record.to_vec());
         self.rows = self.rows.checked_add(1).ok_or_else(|| {
-            MachineError::Inconsistent(format!("entry {} makes too many rows", self.index))
+            MachineError::Inconsistent(format!("entry {} creates too many accounting rows", self.index))
         })?;
         self.counters.rows_made += 1;
         self.effects.push(Effect::Outbox);
         Ok(())
     }
 
-    /// A state of an earlier version did not count accounting rows: those that wait are the first.
+    /// Starts counting accounting rows in a state written by an older version, which did not count
+    /// them. The count starts with the rows that are in the outbox.
     fn begin_counting(&mut self) -> Result<(), MachineError> {
         if self.counters.since != 0 {
             return Ok(());
         }
         let from = self.changes.get(Table::State, keys::ACKNOWLEDGED)?.unwrap_or_default();
         self.counters.rows_made = self.count_rows(from, &keys::outbox_end())?;
-        // A new state is complete from the beginning.
+        // For a new state, the counters cover its whole history.
         let is_new = self.counters.accepted_messages == 0;
         self.counters.since = if is_new { 1 } else { self.proposed_at.max(1) };
         Ok(())
     }
 
-    /// Rows of the outbox, counted page by page.
+    /// Counts the outbox rows in a key range, one page at a time.
     fn count_rows(&self, mut from: Vec<u8>, to: &[u8]) -> Result<u64, MachineError> {
         let mut count = 0;
         loop {
@@ -240,7 +243,7 @@ impl Run<'_> {
 
     fn acknowledge(&mut self, ack: &proto::OutboxAck) -> Result<Answer, MachineError> {
         let n = u16::try_from(ack.n)
-            .map_err(|_| MachineError::Inconsistent("acknowledged position".to_owned()))?;
+            .map_err(|_| MachineError::Inconsistent("acknowledged outbox position is out of range".to_owned()))?;
         let upto = keys::outbox_after(OutboxPosition { index: ack.index, n });
         let before = self.changes.get(Table::State, keys::ACKNOWLEDGED)?.unwrap_or_default();
         if before < upto {
@@ -251,7 +254,7 @@ impl Run<'_> {
         Ok(Answer::Done)
     }
 
-    /// The row of an open recipient.
+    /// Reads the row of a recipient; `None` if the recipient is not open.
     pub(super) fn recipient(
         &self,
         at: Locator,
@@ -261,7 +264,7 @@ impl Run<'_> {
         value.map(|value| decode(value.as_slice())).transpose()
     }
 
-    /// The key of a recipient among those that wait.
+    /// Returns a recipient's queue and its key in the due index.
     pub(super) fn due_key(
         at: Locator,
         number: u16,

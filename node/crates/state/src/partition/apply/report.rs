@@ -1,4 +1,4 @@
-//! Recipients come to an end, or wait for the next attempt.
+//! Applying delivery results: each recipient is either finished or rescheduled for another attempt.
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
@@ -16,8 +16,8 @@ use crate::partition::keys;
 use crate::partition::recent_cache::News;
 
 impl Run<'_> {
-    /// Records what an attempt did. Recipients that are finished already are passed over; the
-    /// notice is stored unless all were.
+    /// Applies the results of a delivery attempt. Recipients that are already finished are skipped.
+    /// The attached DSN is stored unless all recipients were skipped.
     pub(super) fn report(
         &mut self,
         slot: u16,
@@ -49,7 +49,7 @@ impl Run<'_> {
     ) -> Result<(), MachineError> {
         let outcome = result
             .outcome
-            .ok_or_else(|| MachineError::Inconsistent("a result without outcome".to_owned()))?;
+            .ok_or_else(|| MachineError::Inconsistent("a delivery result has no outcome".to_owned()))?;
         match codec::read_outcome(outcome.clone())?.class {
             Class::Delivered => self.counters.delivered += 1,
             Class::Bounced => self.counters.bounced += 1,
@@ -73,7 +73,7 @@ impl Run<'_> {
         self.finish(at, number, &row, result.record.as_ref())
     }
 
-    /// Replaces the state of an open recipient, and its place among those that wait.
+    /// Replaces the row of an open recipient and updates its entry in the due index.
     pub(super) fn replace(
         &mut self,
         at: Locator,
@@ -92,7 +92,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Lets an open recipient wait in another queue, in the state `new`.
+    /// Moves an open recipient to another queue and stores `new` as its row.
     fn move_to(
         &mut self,
         at: Locator,
@@ -127,8 +127,9 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Whatever changes a recipient begins here. It waits in its queue exactly when it is open and
-    /// not held.
+    /// Removes a recipient from the due index; this is the first step of every change to a
+    /// recipient. It also checks the invariant that an open recipient is in the index exactly when
+    /// it is not held.
     fn leave_queue(
         &mut self,
         at: Locator,
@@ -139,7 +140,7 @@ impl Run<'_> {
         let (queue, due) = Self::due_key(at, number, row)?;
         let waits = self.changes.get(Table::Due, &due)?.is_some();
         ensure(waits != row.held, || {
-            format!("recipient {number} of {at} in {queue}: held {}, waits {waits}", row.held)
+            format!("recipient {number} of {at} in {queue}: held {}, in due index {waits}", row.held)
         })?;
         if waits {
             self.changes.delete(Table::Due, &due);
@@ -147,7 +148,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Ends a recipient, and with the last one the message.
+    /// Finishes a recipient, and removes the message if this was its last open recipient.
     pub(super) fn finish(
         &mut self,
         at: Locator,
@@ -169,11 +170,11 @@ impl Run<'_> {
         self.counters.open_recipients -= 1;
         let count = keys::open_count(at);
         let Some(open) = self.changes.get(Table::Message, &count)? else {
-            ensure(number == 0, || format!("message {at} had one recipient and ends {number}"))?;
+            ensure(number == 0, || format!("message {at} has a single recipient, but recipient {number} was finished"))?;
             return self.finish_message(at);
         };
         let open = u32::from_be_bytes(open.try_into().map_err(|_| {
-            MachineError::Inconsistent(format!("number of open recipients of {at}"))
+            MachineError::Inconsistent(format!("malformed count of open recipients of {at}"))
         })?);
         ensure(open > 0, || format!("message {at} has no open recipient to finish"))?;
         if open > 1 {
@@ -183,7 +184,7 @@ impl Run<'_> {
         self.changes.delete(Table::Message, &count);
         let (from, to) = keys::recipients(at);
         let left = self.changes.scan(Table::Recipient, &from, &to, 1)?;
-        ensure(left.is_empty(), || format!("message {at} ends before its recipients"))?;
+        ensure(left.is_empty(), || format!("message {at} is finished but still has recipient rows"))?;
         self.finish_message(at)
     }
 
@@ -208,7 +209,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The row by which an old message was found by its id; young ones have none.
+    /// Deletes the id lookup row of a message. A message has one only after its deduplication key
+    /// has expired.
     fn forget_id(&mut self, id: &[u8]) -> Result<(), MachineError> {
         let key = keys::open_id(id);
         if self.changes.get(Table::Token, &key)?.is_some() {

@@ -1,4 +1,5 @@
-//! Messages come in: submissions, pieces of long bodies, and what expires of them.
+//! Storing messages: submissions, chunks of large bodies, and the expiry of deduplication keys and
+//! unclaimed chunks.
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
@@ -14,11 +15,11 @@ use crate::partition::index::Effect;
 use crate::partition::keys;
 use crate::partition::recent_cache::{Message, News};
 
-/// Tokens, and pieces, that one command removes at most.
+/// The maximum number of deduplication keys, and of chunks, that one `Expire` command removes.
 const EXPIRE_ROWS: usize = 5000;
 
 impl Run<'_> {
-    /// Stores a message, unless its id was accepted lately.
+    /// Stores a message, unless a message with the same id was accepted recently.
     pub(super) fn submit(
         &mut self,
         slot: u16,
@@ -46,7 +47,7 @@ impl Run<'_> {
         let row = proto::MessageRow { envelope: submit.envelope, body: submit.body };
         self.changes.insert(Table::Message, keys::message(at), row.encode_to_vec());
         if let Some(body) = self.body_at_hand(&row.body) {
-            // A copy, so that it does not keep the whole entry in memory.
+            // Copy the envelope, so that the cache does not keep the whole entry in memory.
             let envelope = Bytes::copy_from_slice(&row.envelope);
             let due = Timestamp(self.proposed_at);
             self.news.push(News::Stored(at, Message { envelope, due, body }));
@@ -98,7 +99,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Checks where the bytes are, and takes pieces that came before. False when one is gone.
+    /// Validates the body references and claims the chunks that earlier entries stored. Returns
+    /// false if a chunk is no longer available.
     fn claim(&mut self, body: &mut [proto::BodyRef], id: &[u8]) -> Result<bool, MachineError> {
         for piece in body.iter_mut() {
             if piece.index == 0 {
@@ -127,7 +129,8 @@ impl Run<'_> {
         })
     }
 
-    /// The bytes of a message that came with this entry, or that this node has got a moment ago.
+    /// Returns the message body if it is in memory: it came with this entry, or this node received
+    /// it a moment ago.
     fn body_at_hand(&self, body: &[proto::BodyRef]) -> Option<Bytes> {
         match body {
             [piece] if piece.index == self.index => {
@@ -146,11 +149,11 @@ impl Run<'_> {
         Ok(decode::<proto::ChunkRow>(row.as_slice())?.message_id == id)
     }
 
-    /// Keeps a piece of a long body for the submission that will claim it.
+    /// Stores a chunk of a large body until a submission claims it.
     pub(super) fn chunk(&mut self, chunk: &proto::Chunk) -> Result<Answer, MachineError> {
         let mut piece = chunk
             .body
-            .ok_or_else(|| MachineError::Inconsistent("a chunk without a body".to_owned()))?;
+            .ok_or_else(|| MachineError::Inconsistent("a chunk has no body".to_owned()))?;
         self.check_own_part(&piece)?;
         piece.index = self.index;
         let row =
@@ -161,8 +164,8 @@ impl Run<'_> {
         Ok(Answer::Piece(part))
     }
 
-    /// Lets a token go. A message that is still open is found by its id from then on by a row of
-    /// another kind, which goes with the message.
+    /// Removes a deduplication key. If its message is still open, an id lookup row replaces the
+    /// key; that row is deleted together with the message.
     fn forget_token(&mut self, id: &[u8]) -> Result<(), MachineError> {
         let token = keys::token(id);
         if let Some(value) = self.changes.get(Table::Token, &token)? {
@@ -176,8 +179,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Forgets tokens and unclaimed pieces that are older than `before`, some thousands at most;
-    /// answers how many.
+    /// Removes deduplication keys and unclaimed chunks older than `before`, at most a few thousand
+    /// per call, and returns their number.
     pub(super) fn expire(&mut self, before: u64) -> Result<Answer, MachineError> {
         let (from, to) = keys::tokens_before(before);
         let old = self.changes.scan(Table::Token, &from, &to, EXPIRE_ROWS)?;
@@ -189,15 +192,15 @@ impl Run<'_> {
         }
         for row in &old {
             let id = keys::read_token_at(&row.key)
-                .ok_or_else(|| MachineError::Inconsistent("key of a token".to_owned()))?;
+                .ok_or_else(|| MachineError::Inconsistent("malformed deduplication key".to_owned()))?;
             self.forget_token(id)?;
         }
         let mut forgotten = old.len() as u64;
-        // Pieces are in the order of their entries, and thereby roughly of their age.
+        // Chunks are ordered by log index, and therefore roughly by age.
         let (from, to) = ([keys::UNCLAIMED], [keys::UNCLAIMED + 1]);
         for row in self.changes.scan(Table::State, &from, &to, EXPIRE_ROWS)? {
             let part = keys::read_chunk(&row.key)
-                .ok_or_else(|| MachineError::Inconsistent("key of a chunk".to_owned()))?;
+                .ok_or_else(|| MachineError::Inconsistent("malformed chunk key".to_owned()))?;
             if decode::<proto::ChunkRow>(row.value.as_slice())?.proposed_at < before {
                 self.changes.delete(Table::State, &row.key);
                 self.changes.release_body(part);

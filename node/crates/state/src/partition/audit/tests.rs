@@ -1,4 +1,4 @@
-//! Audits of small states that add up, and of the same states damaged in one place.
+//! Audits of small consistent states, and of the same states with one defect each.
 
 use convoy_base::clock::Timestamp as Time;
 use convoy_message::Class;
@@ -17,7 +17,7 @@ fn at(index: u64) -> Locator {
     Locator { group: GROUP, index, slot: 0 }
 }
 
-/// Two messages of two recipients: one delivered, one held, one deferred, one new.
+/// Builds two messages with two recipients each: one delivered, one held, one deferred and one new.
 fn state() -> Memory {
     let mut machine =
         PartitionMachine::new(GROUP, std::sync::Arc::default(), std::sync::Arc::default());
@@ -56,20 +56,20 @@ fn run(state: &Memory) -> Audited {
 }
 
 #[test]
-fn a_state_that_adds_up_has_no_findings() {
+fn a_consistent_state_has_no_findings() {
     let audited = run(&state());
     assert_eq!(audited.findings, Vec::<String>::new());
     let found = audited.found;
     assert_eq!((found.queued_messages, found.queued_recipients), (2, 3));
     assert_eq!((found.held, found.due, found.unknown, found.bodies), (1, 2, 1, 2));
-    // Receipts of four recipients, a delivery, and a deferral.
+    // Four receipt rows, one delivery row and one deferral row.
     assert_eq!((found.rows_waiting, audited.counted.rows_made), (6, 6));
     assert_eq!((audited.counted.accepted, audited.counted.delivered), (4, 1));
     assert_eq!(audited.checksum, run(&state()).checksum);
 }
 
 #[test]
-fn each_damage_is_found() {
+fn each_kind_of_inconsistency_is_found() {
     let whole = state();
     let first = |table: Table| {
         let keys = whole.rows.keys().filter(|(of, _)| *of == table);
@@ -87,11 +87,11 @@ fn each_damage_is_found() {
     let counters = proto::Counters { accepted_recipients: 9, ..proto::Counters::default() };
     counted.rows.insert((Table::State, keys::COUNTERS.to_vec()), counters.encode_to_vec());
     for (state, expected) in [
-        (removed(Table::Due, &first(Table::Due)), "does not wait in its queue"),
-        (removed(Table::Recipient, &recipient), "3 open recipients are counted and 2 are there"),
-        (removed(Table::Recipient, &recipient), "a queue has recipient 0 of p0:2.0 wrongly"),
+        (removed(Table::Due, &first(Table::Due)), "is not scheduled in its queue"),
+        (removed(Table::Recipient, &recipient), "the counters show 3 open recipients, but 2 were found"),
+        (removed(Table::Recipient, &recipient), "the due index has a stray entry for recipient 0 of p0:2.0"),
         (removed(Table::Message, &keys::message(at(2))), "recipient 0 of p0:2.0 has no message"),
-        (removed(Table::Outbox, &first(Table::Outbox)), "6 accounting rows that wait are counted"),
+        (removed(Table::Outbox, &first(Table::Outbox)), "the counters show 6 waiting accounting rows"),
         (strange, "cannot be read"),
         (counted, "9 accepted, but 0 delivered + 0 bounced + 0 deleted + 0 queued"),
     ] {
@@ -103,9 +103,9 @@ fn each_damage_is_found() {
 }
 
 #[test]
-fn bodies_that_are_missing_or_cut_are_found() {
+fn missing_and_truncated_bodies_are_found() {
     let whole = state();
-    for (size, expected) in [(None, "is missing"), (Some(1), "has 1 bytes and not 3")] {
+    for (size, expected) in [(None, "is missing"), (Some(1), "has 1 bytes instead of 3")] {
         let bodies = |_| Ok(size);
         let source = Source {
             group: GROUP,
@@ -121,7 +121,7 @@ fn bodies_that_are_missing_or_cut_are_found() {
 }
 
 #[test]
-fn an_audit_ends_when_its_time_is_up() {
+fn an_audit_stops_at_its_timeout() {
     let whole = state();
     let source = Source { group: GROUP, applied: 6, view: &whole, body: None, expired: &|| true };
     assert!(matches!(audit(&source), Err(Stop::Expired)));

@@ -1,4 +1,4 @@
-//! Audits, marks and look-ups by id on a queue of one node on a real store.
+//! Tests of audits, unknown-result marks and id lookups on a single-node queue with a real store.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ async fn submit(queue: &Queue, id: u128, to: &[&str]) -> Locator {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_queue_that_works_adds_up() {
+async fn the_audit_of_a_healthy_queue_has_no_findings() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     let one = submit(&queue, 1, &["a@x.example", "b@x.example"]).await;
@@ -48,16 +48,16 @@ async fn a_queue_that_works_adds_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_state_is_caught_at_an_entry_to_come_while_mail_flows() {
+async fn a_future_log_index_can_be_audited_while_mail_flows() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     submit(&queue, 1, &["a@x.example"]).await;
     let now = queue.audit(point(None)).await.unwrap().applied;
     assert_eq!(queue.audit(point(Some(now - 1))).await, Err(AuditError::TooLate));
-    // Nothing but the audit itself brings the log on.
+    // Only the audit's own no-op entries advance the log here.
     let audited = queue.audit(point(Some(now + 20))).await.unwrap();
     assert_eq!((audited.applied, audited.counted.accepted), (now + 20, 1));
-    // Two looks at the same entry, between submissions, see the same.
+    // Two audits of the same log index see the same state, although submissions continue.
     let at = queue.audit(point(None)).await.unwrap().applied + 40;
     let sender = Arc::clone(&queue);
     let sending = tokio::spawn(async move {
@@ -75,7 +75,7 @@ async fn a_state_is_caught_at_an_entry_to_come_while_mail_flows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn marks_touch_only_what_was_not_reported_since() {
+async fn marks_skip_recipients_that_have_had_a_result_since() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     let at = submit(&queue, 1, &["a@x.example", "b@x.example"]).await;
@@ -97,7 +97,7 @@ async fn marks_touch_only_what_was_not_reported_since() {
     assert_eq!((unknown.node, unknown.term, unknown.at), (NodeId(4), 1, Timestamp(77)));
     assert_eq!(stored.waiting[1].unknown, None);
     assert_eq!(queue.audit(point(None)).await.unwrap().found.unknown, 1);
-    // The next report clears it.
+    // The next delivery result clears the mark.
     let report = testing::report(at, vec![testing::result(0, Class::Deferred)]);
     queue.report(term, &report).await.unwrap();
     assert_eq!(queue.load(at).await.unwrap().waiting[0].unknown, None);
@@ -105,7 +105,7 @@ async fn marks_touch_only_what_was_not_reported_since() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_is_found_by_its_id_as_long_as_it_lives() {
+async fn a_message_is_found_by_its_id_while_it_is_queued() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     let (one, two) =
@@ -115,17 +115,17 @@ async fn a_message_is_found_by_its_id_as_long_as_it_lives() {
         let queue = Arc::clone(&queue);
         async move { queue.find(MessageId(id)).await.map(|f| (f.locator, f.stored.is_some())) }
     };
-    // A message is accepted when it is committed; it is found when it is applied, a moment later.
+    // A message is accepted at commit, but can be found only once it is applied, a moment later.
     let nothing = Draft::expire(Timestamp(0));
     queue.propose(GROUP, nothing, When::Applied).await.unwrap();
     assert_eq!(found(1).await, Some((one, true)));
-    // When its token has expired, it has a row of another kind.
+    // After its deduplication key has expired, it is found through its id lookup row.
     let expire = Draft::expire(Timestamp(u64::MAX));
     queue.propose(GROUP, expire, When::Applied).await.unwrap();
     assert_eq!(found(1).await, Some((one, true)));
     let report = testing::report(one, vec![testing::result(0, Class::Delivered)]);
     queue.report(term, &report).await.unwrap();
-    assert_eq!(found(1).await, None, "the row goes with the message");
+    assert_eq!(found(1).await, None, "the lookup row is deleted with the message");
     assert_eq!(found(2).await, Some((two, true)));
     assert_eq!(found(3).await, None);
     assert_eq!(queue.audit(point(None)).await.unwrap().findings, Vec::<String>::new());

@@ -1,12 +1,13 @@
-//! Whether the next sync waits for the groups whose mail was in the last one.
+//! Group commit delay for fsync: decides whether the next sync waits for the groups that had mail
+//! in the previous one.
 //!
-//! A busy partition brings its next entry a moment after the last one is committed. If anything else is
-//! to be written just then, be it a few bytes of another group, the entry misses that sync and waits for
-//! two. Two busy partitions would miss each other's for ever. So on a slow disk the others wait for that
-//! moment.
+//! A busy partition submits its next entry just after the previous one is committed. If any other
+//! write starts a sync at that moment, even a few bytes from another group, the entry misses that
+//! sync and has to wait for two. Two busy partitions would miss each other's syncs indefinitely. So
+//! on a slow disk, other writes wait briefly for the busy groups.
 //!
-//! In a cluster the next entry comes only when a second disk has answered, too. There this is mostly in
-//! vain, and is tried less and less.
+//! In a cluster the next entry arrives only after a second node's disk has synced too. The delay is
+//! then mostly useless, and backs off exponentially.
 
 use std::time::Duration;
 
@@ -15,17 +16,18 @@ use convoy_base::id::GroupId;
 
 use crate::proposer::linger_backoff::Distrust;
 
-/// A quicker sync is over before a group could be back.
+/// There is no delay if syncs are faster than this, because they finish before a group could
+/// return.
 const WORTH: Duration = Duration::from_micros(1500);
-/// Groups are waited for half as long as a sync takes, but no longer than this.
+/// The maximum delay. Below it, the delay is half the duration of a sync.
 const LONGEST: Duration = Duration::from_micros(1500);
 
-/// The groups that are expected back.
+/// Tracks the groups that are expected to write again soon.
 #[derive(Debug, Default)]
 pub(super) struct Regulars {
-    /// Those that are not back yet.
+    /// The expected groups that have not written yet.
     away: Vec<GroupId>,
-    /// When they are given up; none while nobody is waited for.
+    /// The deadline for the expected groups; `None` if there is to be no delay.
     until: Option<Instant>,
     is_waiting: bool,
     /// How long the last sync took.
@@ -34,7 +36,7 @@ pub(super) struct Regulars {
 }
 
 impl Regulars {
-    /// A sync that `took` so long has stored mail of these groups.
+    /// Records a sync that took `took` and stored mail of these groups.
     pub(super) fn synced(
         &mut self,
         now: Instant,
@@ -46,19 +48,20 @@ impl Regulars {
             (true, false) => self.distrust.in_vain(),
             (false, _) => {}
         }
-        // One slow sync says nothing of the next one.
+        // Use the faster of the last two syncs, because a single slow sync does not predict the
+        // next.
         let usual = took.min(std::mem::replace(&mut self.took, took));
         self.until = (usual >= WORTH).then(|| now + (usual / 2).min(LONGEST));
         self.away.clear();
         self.away.extend(groups);
     }
 
-    /// A group has brought something to be written.
+    /// Records that a group has submitted a write.
     pub(super) fn came(&mut self, group: GroupId) {
         self.away.retain(|away| *away != group);
     }
 
-    /// How long the batch waits for more, now that it has all that has come.
+    /// How much longer the batch should wait, once it has collected all pending writes.
     pub(super) fn wait(&mut self, now: Instant) -> Option<Duration> {
         let until = self.until.filter(|until| now < *until && !self.away.is_empty())?;
         self.is_waiting = self.is_waiting || self.distrust.allows();
@@ -76,7 +79,8 @@ mod tests {
     const BUSY: GroupId = GroupId(2);
     const OTHER: GroupId = GroupId(3);
 
-    /// How long a write of another group waits, right after a sync with mail of the busy one.
+    /// How long another group's write is delayed right after a sync that stored mail of the busy
+    /// group.
     fn wait_after(regulars: &mut Regulars, took: Duration) -> Option<Duration> {
         let now = monotonic();
         regulars.synced(now, took, [BUSY].into_iter());
@@ -85,19 +89,19 @@ mod tests {
     }
 
     #[test]
-    fn others_wait_only_where_syncs_are_slow() {
+    fn other_groups_wait_only_if_syncs_are_slow() {
         let mut regulars = Regulars::default();
         for (took, expected) in
             [(1, None), (900, None), (2, Some(MS)), (9, Some(MS)), (9, Some(LONGEST)), (1, None)]
         {
             assert_eq!(wait_after(&mut regulars, took * MS), expected, "{took}");
             regulars.came(BUSY);
-            assert_eq!(regulars.wait(monotonic()), None, "it is back");
+            assert_eq!(regulars.wait(monotonic()), None, "the busy group has returned");
         }
     }
 
     #[test]
-    fn a_group_that_does_not_come_back_is_hardly_waited_for() {
+    fn a_group_that_does_not_return_is_rarely_waited_for() {
         let mut regulars = Regulars::default();
         let waits = (0..2000).filter_map(|_| wait_after(&mut regulars, 5 * MS)).count();
         assert!((5..20).contains(&waits), "{waits}");

@@ -1,41 +1,46 @@
-//! When finished bodies give their room on the disk back.
+//! Blob garbage collection: decides when the disk space of finished bodies is reclaimed.
 //!
-//! A blob file goes when a compaction has found all its bodies finished. New mail brings compactions;
-//! after a backlog there may be none, so one is made when half of the bodies in files are finished.
+//! A blob file is deleted when a compaction finds all its bodies finished. New mail triggers
+//! compactions; after a backlog there may be none, so one is forced when half of the bodies in
+//! files are finished.
 //!
-//! A few bodies that wait keep their file, unless compactions collect garbage. But then each of them
-//! copies the older half of all bodies, whether there is garbage among them or not: a backlog would be
-//! written again and again while it grows. So they collect only while that frees more than it copies, or
-//! much of what the disk has left.
+//! A few queued bodies keep their whole file alive, unless RocksDB's blob garbage collection is
+//! enabled. But then every compaction copies the older half of all bodies, whether or not it
+//! contains garbage, so a growing backlog would be rewritten again and again. Collection is
+//! therefore enabled only while it frees more than it copies, or frees a large share of the
+//! remaining disk space.
 
 use rocksdb::{BottommostLevelCompaction, CompactOptions};
 
 use super::{Database, Family};
 use crate::db::StoreError;
 
-/// Less garbage is left where it is, and so much room stays beside the copies.
+/// The minimum amount of garbage worth collecting, and also the free space that must remain after
+/// copying.
 const WORTH_BYTES: u64 = 32 << 20;
 
-/// Is garbage to be collected? All three are bytes.
+/// Whether garbage collection is worthwhile, given the garbage, live data and free space in bytes.
 fn pays(garbage: u64, needed: u64, free: u64) -> bool {
     let has_room = needed + WORTH_BYTES <= free;
     has_room && garbage >= WORTH_BYTES && (garbage >= needed || garbage >= free / 4)
 }
 
 impl Database {
-    /// Lets compactions collect garbage if that pays, and if the disk has room for what they copy.
+    /// Enables blob garbage collection if it is worthwhile and the disk has room for the copies;
+    /// disables it otherwise.
     pub(crate) fn look_at_garbage(&self, free_bytes: u64) -> Result<(), StoreError> {
         let all = self.of_bodies("rocksdb.live-blob-file-size")?;
         let garbage = self.of_bodies("rocksdb.live-blob-file-garbage-size")?;
         let needed = all.saturating_sub(garbage);
         let yes = self.suspects.files().is_empty()
             && pays(garbage, needed, free_bytes.saturating_sub(self.unwritten_bytes()));
-        // While finished bodies are dropped, that is left to the next look.
+        // If a forced compaction holds the lock, leave the setting to the next check.
         self.collects.try_lock().map_or(Ok(()), |mut collects| self.collect(&mut collects, yes))
     }
 
-    /// Lets the files of finished bodies go, if those are half of all. That takes about a second for each
-    /// million bodies. None is copied: a node that stops would have to wait for it.
+    /// Compacts away the files of finished bodies, if at least half of all bodies are finished.
+    /// This takes about a second per million bodies. No body is copied, because a stopping node
+    /// would have to wait for that.
     pub(crate) fn drop_finished(&self) -> Result<(), StoreError> {
         if self.of_bodies("rocksdb.live-blob-file-size")? >= WORTH_BYTES
             && self.is_half_finished()?
@@ -58,7 +63,7 @@ impl Database {
     }
 
     fn is_half_finished(&self) -> Result<bool, StoreError> {
-        let mut files = self.db.live_files().map_err(StoreError::database("asking for files"))?;
+        let mut files = self.db.live_files().map_err(StoreError::database("listing files"))?;
         files.retain(|file| file.column_family_name == Family::Body.name());
         let rows: u64 = files.iter().map(|file| file.num_entries).sum();
         let removals: u64 = files.iter().map(|file| file.num_deletions).sum();
@@ -66,7 +71,8 @@ impl Database {
         Ok(2 * finished >= rows.saturating_sub(removals))
     }
 
-    /// Afterwards no removal is left that would be counted again.
+    /// Compacts all bodies down to the bottom level, so that no tombstone remains to be counted
+    /// again.
     fn compact_bodies(&self) {
         let mut options = CompactOptions::default();
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
@@ -86,7 +92,7 @@ impl Database {
 
     pub(super) fn of_bodies(&self, property: &str) -> Result<u64, StoreError> {
         let value = self.db.property_int_value_cf(self.family(Family::Body), property);
-        Ok(value.map_err(StoreError::database("asking for sizes"))?.unwrap_or(0))
+        Ok(value.map_err(StoreError::database("querying sizes"))?.unwrap_or(0))
     }
 }
 
@@ -98,7 +104,7 @@ mod tests {
     use super::*;
     use crate::db::database::Sizes;
 
-    /// The blob files after a look and a compaction.
+    /// Runs a garbage check and a compaction, and returns the remaining blob files.
     fn compacted(database: &Database, free_bytes: u64) -> BTreeSet<OsString> {
         database.look_at_garbage(free_bytes).unwrap();
         database.compact_bodies();
@@ -125,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_a_backlog_go_without_new_mail() {
+    fn the_files_of_a_delivered_backlog_are_deleted_without_new_mail() {
         let dir = tempfile::tempdir().unwrap();
         let database = Database::open(dir.path(), &Sizes::default()).unwrap();
         let body = vec![7; 1 << 20];
@@ -157,7 +163,7 @@ mod tests {
             database.write_buffers().unwrap();
         }
         let backlog = compacted(&database, u64::MAX);
-        assert_eq!(compacted(&database, u64::MAX), backlog, "all of them wait");
+        assert_eq!(compacted(&database, u64::MAX), backlog, "all bodies are still live");
 
         // One body each stays in the first two files.
         let mut batch = database.batch();

@@ -75,7 +75,8 @@ impl Database {
         restored
     }
 
-    /// The blob file in which each of these bodies is damaged, as far as that can be told.
+    /// Finds the blob file in which each of these bodies is damaged, as far as that can be
+    /// determined.
     pub(crate) fn locate_damage(
         &self,
         wanted: &BTreeSet<Key>,

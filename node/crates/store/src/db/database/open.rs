@@ -41,7 +41,7 @@ fn families_with(sizes: &Sizes, cache: &Cache) -> [ColumnFamilyDescriptor; 9] {
 /// Records damage with which the store cannot run, and returns the error for it.
 pub(super) fn condemn(dir: &Path, damage: &DamageLog, finding: &Finding) -> StoreError {
     damage.found(finding.kind, &finding.path, &finding.problem);
-    // Damage to a table or log outweighs damage to a body.
+    // Do not overwrite the marker, unless it only records a damaged body, which is less serious.
     let is_first = Finding::read(dir, DAMAGED).is_none_or(|known| known.kind == FileKind::Blob);
     if is_first && let Err(error) = finding.write(dir, DAMAGED) {
         tracing::error!("cannot write {}: {error}", dir.join(DAMAGED).display());
@@ -138,7 +138,7 @@ impl Database {
         Ok(database)
     }
 
-    /// The same, for a caller that needs only the error.
+    /// Like `open_reporting`, for a caller that needs only the error and no damage log.
     pub(crate) fn open(dir: &Path, sizes: &Sizes) -> Result<Self, StoreError> {
         Self::open_reporting(dir, sizes, &DamageLog::default())
     }

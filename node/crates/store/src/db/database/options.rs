@@ -1,17 +1,19 @@
-//! How RocksDB is set up, and why.
+//! RocksDB tuning: the options for the database and each column family, with their rationale.
 
 use convoy_state::machine::Table;
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options};
 
 use super::{Family, Sizes};
 
-/// Write-ahead logs that a start after a crash has to read.
+/// The maximum total size of the write-ahead logs, which bounds the recovery work after a crash.
 const WAL_BYTES: u64 = 128 << 20;
-/// Table files of bodies, which hold little more than where the bytes are, before they are made one.
+/// The number of level 0 files of the body family that triggers a compaction. These files hold
+/// little more than references into blob files.
 const BODY_TABLES: i32 = 12;
-/// The longest table files of families that [grow](first_level_bytes).
+/// The target size of table files in the families that have rows for every message.
 const TABLE_BYTES: u64 = 16 << 20;
-/// Seconds before one of them is written again only because nothing lies below it. Most are gone by then.
+/// The delay in seconds before a table file is rewritten merely because it is in the bottommost
+/// level. Most files are deleted by then.
 const AT_THE_BOTTOM_S: u32 = 3600;
 
 pub(super) fn database_options(sizes: &Sizes) -> Options {
@@ -20,7 +22,8 @@ pub(super) fn database_options(sizes: &Sizes) -> Options {
     options.create_missing_column_families(true);
     options.set_max_background_jobs(4);
     options.set_bytes_per_sync(1 << 20);
-    // Of a long write to the log, the disk has begun with all but the last megabyte when it is synced.
+    // Start writeback early, so that at most the last megabyte of a large WAL write is left for the
+    // sync.
     options.set_wal_bytes_per_sync(512 << 10);
     options.set_max_total_wal_size(WAL_BYTES);
     // RocksDB's own log: at most 32 MiB, and its statistics once an hour.
@@ -61,18 +64,19 @@ pub(super) fn family_options(family: Family, sizes: &Sizes, cache: &Cache) -> Op
             options.set_min_blob_size(1 << 10);
             options.set_blob_file_size(256 << 20);
             options.set_blob_compression_type(DBCompressionType::None);
-            // While garbage is collected (`super::garbage`): from the older half of the files, and at once
-            // when half of that is garbage.
+            // While garbage collection is enabled, it works on the older half of the blob files,
+            // and starts immediately when half of that is garbage.
             options.set_blob_gc_age_cutoff(0.5);
             options.set_blob_gc_force_threshold(0.5);
             options.set_blob_compaction_readahead_size(1 << 20);
-            // Blob files vanish only through compaction, so one must come from time to time.
+            // Blob files are deleted only by compaction, so force one periodically.
             options.set_periodic_compaction_seconds(6 * 3600);
             options.set_level_zero_file_num_compaction_trigger(BODY_TABLES);
         }
         Family::Log => options.set_write_buffer_size(sizes.log_buffer_bytes),
         Family::Table(Table::Message | Table::Recipient | Table::Token) => {
-            // Most look-ups of tokens find nothing, and finished recipients are asked for again.
+            // Bloom filters pay off here: most deduplication lookups miss, and finished recipients
+            // are looked up again.
             blocks.set_bloom_filter(10.0, false);
             options.set_memtable_whole_key_filtering(true);
             options.set_memtable_prefix_bloom_ratio(0.02);
@@ -87,8 +91,9 @@ pub(super) fn family_options(family: Family, sizes: &Sizes, cache: &Cache) -> Op
     options
 }
 
-/// For families with rows for each message, which stay for minutes or days: the level that their new table
-/// files are merged with. A merge costs by the row, and each of these has room for 50,000 to 100,000.
+/// The size of the level into which new table files are merged, for families with per-message rows
+/// that live for minutes or days. The cost of a merge depends on the number of rows; each of these
+/// sizes holds 50,000 to 100,000.
 const fn first_level_bytes(family: Family) -> Option<u64> {
     match family {
         Family::Body | Family::Table(Table::Message | Table::Token) => Some(2 << 20),
@@ -97,12 +102,13 @@ const fn first_level_bytes(family: Family) -> Option<u64> {
     }
 }
 
-/// Every group adds rows behind its last ones, so each new file spans nearly all keys. By default all rows
-/// would be written again for every few of these files, until they are 256 MiB: that is millions of them. So
-/// new files are merged with a small level only, and cut there by group. The pieces then overlap nothing, and
-/// move down without being read.
+/// Tunes compaction for low write amplification. Every group appends after its own last key, so
+/// each new file spans nearly the whole key range. By default all rows would be rewritten every few
+/// files until they total 256 MiB, which is millions of rows. Instead, new files are merged with a
+/// small level only and split there by group. The resulting files overlap nothing and move down
+/// without being rewritten.
 fn compacted_in_place(options: &Options, first_level_bytes: u64) -> Options {
-    // Group, epoch and, of tokens, the kind of row.
+    // The 7-byte prefix is the group, the epoch and, in the token table, the kind of row.
     let cut = "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=7}";
     let text = format!("{cut};bottommost_file_compaction_delay={AT_THE_BOTTOM_S}");
     let mut options =
@@ -112,8 +118,8 @@ fn compacted_in_place(options: &Options, first_level_bytes: u64) -> Options {
     options
 }
 
-/// For rows that each group adds behind its last one: the buffer remembers where that was, instead of
-/// searching for it. Keys begin with the four bytes of the group.
+/// Options for families in which each group appends after its last key: the memtable keeps an
+/// insert hint per group instead of searching. Keys begin with the four bytes of the group id.
 fn appended() -> Options {
     let hint = "memtable_insert_with_hint_prefix_extractor=fixed:4";
     Options::default().get_options_from_string(hint).expect("RocksDB has this option")
@@ -131,7 +137,7 @@ mod tests {
     use crate::db::keys;
 
     #[test]
-    fn a_backlog_is_not_written_again_while_it_grows() {
+    fn a_growing_backlog_has_low_write_amplification() {
         const BUFFERS: u64 = 48;
         const ROWS: u64 = 1000;
         let (dir, family) = (tempfile::tempdir().unwrap(), Family::Table(Table::Message));

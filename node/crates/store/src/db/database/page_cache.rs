@@ -1,8 +1,8 @@
-//! What the system keeps in memory of write-ahead logs.
+//! Page cache eviction for the write-ahead logs.
 //!
-//! They are read after a crash and never else, but the system keeps what is written until memory is
-//! short. Each write would get pages that nothing has touched for long, which costs more than the write
-//! itself, in a virtual machine much more. And the logs would push out what is read.
+//! They are read only after a crash, but the kernel caches written pages until memory is short.
+//! Each write would then get cold pages, which costs more than the write itself, and much more in a
+//! virtual machine. The logs would also push out data that is actually read.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,11 +14,11 @@ use rustix::fs::{Advice, fadvise};
 use super::Database;
 use crate::db::StoreError;
 
-/// The end of a log stays: a write into a page that is gone would have to read it first.
+/// The end of a log stays cached, because a write to an evicted page would have to read it first.
 const END_BYTES: u64 = 2 << 20;
 
 impl Database {
-    /// Tells the system that nobody will read what the write-ahead logs have by now.
+    /// Advises the kernel to drop the write-ahead logs from the page cache.
     pub(crate) fn uncache_logs(&self) -> Result<(), StoreError> {
         let all =
             logs(self.db.path()).and_then(|logs| logs.iter().try_for_each(|log| uncache(log)));
@@ -35,7 +35,7 @@ fn logs(directory: &Path) -> io::Result<Vec<PathBuf>> {
 
 fn uncache(path: &Path) -> io::Result<()> {
     let file = match File::open(path) {
-        // RocksDB has done with it.
+        // RocksDB has deleted the file in the meantime.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         opened => opened?,
     };
@@ -50,15 +50,15 @@ mod tests {
     use super::*;
     use crate::db::database::{Family, Sizes};
 
-    /// Bytes that this thread has had from disks.
+    /// The number of bytes that this thread has read from disk.
     fn from_disks() -> u64 {
         let io = fs::read_to_string("/proc/thread-self/io").unwrap();
         io.lines().find_map(|line| line.strip_prefix("read_bytes: ")).unwrap().parse().unwrap()
     }
 
     #[test]
-    fn a_log_is_on_the_disk_only() {
-        // Unlike /tmp, it is never in memory.
+    fn an_evicted_wal_is_read_from_the_disk() {
+        // Unlike /tmp, /var/tmp is never a memory file system.
         let dir = tempfile::tempdir_in("/var/tmp").unwrap();
         let database = Database::open(dir.path(), &Sizes::default()).unwrap();
         let mut batch = database.batch();

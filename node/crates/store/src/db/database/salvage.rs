@@ -1,7 +1,8 @@
-//! Copies what can be read of a damaged database into a new one. The damaged one is only read.
+//! Salvage copy: copies what can be read of a damaged database into a new one. The damaged one is
+//! only read.
 //!
-//! Rows come from the table files, by way of the manifest where that still opens them. Where it does
-//! not, and for the keys of a corrupt block, they come from a second view that RocksDB's repair builds
+//! Rows come from the table files, through the manifest if that still opens them. If it does not,
+//! and for the keys of a corrupt block, they come from a second view that RocksDB's repair builds
 //! from the intact table files. The readable records of the WAL are then written on top.
 
 use std::collections::HashMap;
@@ -27,7 +28,7 @@ const BATCH_BYTES: usize = 1 << 20;
 /// Keys are treated as numbers of this length when a corrupt block is skipped.
 const KEY_BYTES: usize = 640;
 
-/// The keys from the first up to the second, or to the end.
+/// A key range: the start, and the exclusive end or `None` for no end.
 type Span = (Vec<u8>, Option<Vec<u8>>);
 
 /// A damaged database, opened for reading.
@@ -37,7 +38,7 @@ pub(crate) struct Wreck {
     listed: Option<DB>,
     /// The table files that are intact.
     intact: Option<DB>,
-    /// The records of all blob files, with the place of their file in `blob_files`.
+    /// The records of all blob files, each with the index of its file in `blob_files`.
     blobs: HashMap<Key, Vec<(usize, Record)>>,
     blob_files: Vec<PathBuf>,
     /// What could not be read, one line for each file.
@@ -84,7 +85,8 @@ impl Wreck {
         logs.iter().try_for_each(|(_, path)| self.replay(path, target))
     }
 
-    /// Both databases number their families alike, so the write batches fit as they are.
+    /// Replays a WAL file into `target`. Both databases number their column families identically,
+    /// so the write batches apply unchanged.
     fn replay(&mut self, path: &Path, target: &Database) -> Result<(), StoreError> {
         let (mut written, mut first_flaw) = (Ok(()), None);
         let file = File::open(path).map_err(StoreError::file(path))?;

@@ -1,4 +1,4 @@
-//! Reads whose purpose is to find damage: the steps of the scrub in table, log and manifest files.
+//! Verification reads: the steps of the scrub for table, WAL and manifest files.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
@@ -17,7 +17,7 @@ use crate::db::integrity::{self, Logs};
 
 /// Bytes that one step of the scrub reads.
 pub(crate) const STEP_BYTES: usize = 256 << 10;
-/// What a row counts beyond its length, so that the rate limit also bounds CPU time.
+/// The cost charged per row in addition to its length, so that the rate limit also bounds CPU time.
 pub(crate) const ROW_BYTES: usize = 128;
 /// A file of this age is dropped from the page cache before it is scrubbed.
 const COLD_AFTER: Duration = Duration::from_secs(3600);
@@ -52,7 +52,8 @@ impl Database {
         }
     }
 
-    /// Reads all families without a pause; that of bodies up to its first damaged body.
+    /// Reads all column families without rate limiting; the body family is read up to its first
+    /// damaged body.
     pub(crate) fn verify_tables(&self) -> Result<(), StoreError> {
         for family in Family::ALL {
             let mut next = Some(Vec::new());
@@ -153,7 +154,7 @@ impl Database {
                 let Ok(file) = File::open(&path) else { continue };
                 let age = file.metadata().and_then(|found| found.modified());
                 if age.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > COLD_AFTER)) {
-                    // It is advice only.
+                    // This is only a hint, so errors are ignored.
                     let _ = fadvise(&file, 0, None, Advice::DontNeed);
                 }
             }

@@ -23,7 +23,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// The key of a body.
 pub(crate) type Key = [u8; KEY_BYTES];
 
-/// Stands for a blob file whose number is not known.
+/// A placeholder path for a blob file whose number is unknown.
 pub(crate) fn unknown_file(dir: &Path) -> PathBuf {
     dir.join("*.blob")
 }
@@ -32,9 +32,9 @@ pub(crate) fn unknown_file(dir: &Path) -> PathBuf {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LiveFile {
     pub path: PathBuf,
-    /// The number of its records.
+    /// The number of records in the file.
     pub records: u64,
-    /// Their length, headers included.
+    /// The total size of the records, including their headers.
     pub record_bytes: u64,
 }
 

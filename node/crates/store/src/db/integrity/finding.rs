@@ -1,4 +1,4 @@
-//! A damaged file of the store, and the marker file that carries this knowledge across a restart.
+//! The description of a damaged store file, and the marker files that preserve it across a restart.
 
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
@@ -49,7 +49,7 @@ impl Finding {
             Some((kind, file_path(dir, number_before(text, extension)?, extension)))
         });
         let wal = || Some((FileKind::Log, file_path(dir, log_number(text)?, "log")));
-        // The directory's own name must not decide.
+        // Remove the directory path first, so that words in it cannot affect the classification.
         let words = text.replace(&*dir.to_string_lossy(), "").to_lowercase();
         let (kind, path) = named.or_else(wal).unwrap_or_else(|| {
             if words.contains("manifest") {
@@ -66,7 +66,7 @@ impl Finding {
         Self::new(kind, &path, text)
     }
 
-    /// Writes it to the marker file `name`, and syncs that.
+    /// Writes this finding to the marker file `name` and syncs it.
     pub(crate) fn write(&self, dir: &Path, name: &str) -> io::Result<()> {
         let path = dir.join(name);
         fs::write(
@@ -77,7 +77,8 @@ impl Finding {
         fs::File::open(dir)?.sync_all()
     }
 
-    /// Reads the marker file `name`. One that exists counts, whatever it holds.
+    /// Reads the marker file `name`. An existing file yields a finding even if its content is
+    /// malformed.
     pub(crate) fn read(dir: &Path, name: &str) -> Option<Self> {
         let marker = dir.join(name);
         let text = marker.exists().then(|| fs::read_to_string(&marker).unwrap_or_default())?;

@@ -16,7 +16,7 @@ const FIRST: u8 = 2;
 const MIDDLE: u8 = 3;
 const LAST: u8 = 4;
 
-/// What the reader finds, in the order of the file.
+/// An item found by the reader, in file order.
 pub(crate) enum Item<'a> {
     /// A record with correct checksums, which ends at byte `end`.
     Record { bytes: &'a [u8], end: u64 },
@@ -36,7 +36,7 @@ pub(crate) fn sequences(batch: &[u8]) -> Option<RangeInclusive<u64>> {
     Some(first..=first.saturating_add(count.into()).saturating_sub(1))
 }
 
-/// Reads all records, and continues after a flaw.
+/// Reads all records, continuing after corrupt ones.
 pub(crate) fn read(file: File, mut visit: impl FnMut(Item<'_>)) -> io::Result<()> {
     let length = file.metadata()?.len();
     let mut buffer = vec![0; BLOCK_BYTES];
@@ -55,8 +55,9 @@ pub(crate) fn read(file: File, mut visit: impl FnMut(Item<'_>)) -> io::Result<()
     Ok(())
 }
 
-/// After a flaw the reader skips the length that the header states, or else the rest of the block.
-/// It never searches for a header, because a message body could contain a forged one.
+/// Reads the fragments of one block. After a corrupt fragment it skips the length that the header
+/// states, or else the rest of the block. It never searches for a header, because a message body
+/// could contain a forged one.
 fn read_block(block: &[u8], start: u64, record: &mut Assembly, visit: &mut impl FnMut(Item<'_>)) {
     let mut offset = 0;
     while offset < block.len() && BLOCK_BYTES - offset >= HEADER_BYTES {

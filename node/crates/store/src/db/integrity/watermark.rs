@@ -21,7 +21,8 @@ pub(crate) const NAME: &str = "WATERMARK";
 pub(crate) struct Mark {
     /// All writes up to this RocksDB sequence number are synced.
     pub sequence: u64,
-    /// The number of the newest WAL file at the last checkpoint; it names a file that is missing.
+    /// The number of the newest WAL file at the last checkpoint, used to name the file if it is
+    /// missing.
     pub log: u64,
     /// The number of the manifest at the last checkpoint.
     pub manifest: u64,
@@ -33,7 +34,7 @@ impl Mark {
     /// Reads the file; `None` if there is none. A corrupt one is an error of kind `InvalidData`.
     pub(crate) fn read(dir: &Path) -> io::Result<Option<Self>> {
         match fs::read(dir.join(NAME)) {
-            // A crash came between its creation and its first write.
+            // A crash occurred between the creation of the file and its first write.
             Ok(bytes) if bytes.is_empty() => Ok(None),
             Ok(bytes) => Self::decode(&bytes).map(Some).ok_or(io::ErrorKind::InvalidData.into()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -56,7 +57,7 @@ impl Mark {
     }
 }
 
-/// The open file.
+/// The open watermark file.
 pub(crate) struct Watermark {
     dir: PathBuf,
     file: File,

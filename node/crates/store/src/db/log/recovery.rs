@@ -1,4 +1,5 @@
-//! What a log needs when its node has lost data, and while a snapshot or a repair writes beside it.
+//! Log operations for recovery: rejoining after data loss, and coordination with snapshots and body
+//! repairs that write alongside the log.
 
 use convoy_proto::storage as proto;
 use tokio::sync::RwLockReadGuard;

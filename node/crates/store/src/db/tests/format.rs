@@ -1,4 +1,4 @@
-//! Entries, states and snapshots in formats that this program does not read.
+//! Tests of entries, states and snapshots in formats that this version cannot read.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
@@ -17,7 +17,7 @@ use crate::db::entry::{LogEntry, LogId, Payload};
 use crate::db::testing::{GROUP, SIZES, TestStore};
 use crate::db::{FatalHook, keys};
 
-/// Opens a store; what it reports when it must stop comes out of the channel.
+/// Opens a store, and returns a channel that receives its fatal errors.
 fn open(dir: &TempDir) -> (Result<TestStore, MachineError>, Receiver<String>) {
     let (tx, rx) = channel();
     let fatal = FatalHook::new(move |reason| drop(tx.send(reason)));
@@ -35,7 +35,7 @@ async fn last(store: &TestStore) -> Option<Vec<u8>> {
     store.read(move |db| db.get(Family::Table(Table::State), &key)).await
 }
 
-/// 0 stands in logs from before formats were noted.
+/// Format 0 occurs in logs written before formats were recorded.
 #[tokio::test]
 async fn an_entry_of_a_newer_format_stops_the_node_and_changes_nothing() {
     let dir = TempDir::new().unwrap();
@@ -52,7 +52,7 @@ async fn an_entry_of_a_newer_format_stops_the_node_and_changes_nothing() {
     assert!(report.contains(&expected) && report.contains("install that version"), "{report}");
     assert_eq!(last(&store).await, Some(b"2".to_vec()));
     drop(store);
-    // Formats are kept in the log: the next start meets the same entry.
+    // The log records the format, so the next startup finds the same entry.
     let (store, _) = open(&dir);
     let found = store.unwrap().log.read(1..4, None).await.unwrap();
     assert_eq!(found, entries);
@@ -73,7 +73,7 @@ async fn a_state_of_a_newer_format_is_not_opened() {
 }
 
 #[tokio::test]
-async fn a_snapshot_tells_the_format_of_its_state() {
+async fn a_snapshot_carries_the_format_of_its_state() {
     let (from_dir, to_dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let (from, to) = (open(&from_dir).0.unwrap(), open(&to_dir).0.unwrap());
     for (store, format) in [(&from, FORMAT), (&to, 0)] {
@@ -83,7 +83,7 @@ async fn a_snapshot_tells_the_format_of_its_state() {
     }
     let source = from.applier.snapshot(&from.reader).await.unwrap();
     assert_eq!(source.applied.format, FORMAT);
-    // What Raft hands back does not know it.
+    // The metadata that openraft passes back does not include the format.
     let applied = proto::Applied { format: 0, ..source.applied.clone() };
     let receiver = to.applier.clone();
     let staged = to.reader.read(move |db| receiver.stage(db, &source)).await.unwrap();

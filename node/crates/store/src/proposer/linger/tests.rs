@@ -1,4 +1,4 @@
-//! Clients and commits in a time that is only counted.
+//! Simulation of clients and commits in virtual time.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -10,18 +10,18 @@ use super::*;
 const MS: Duration = Duration::from_millis(1);
 const ROOM: usize = 64;
 
-/// How mail comes.
+/// The arrival pattern of messages.
 #[derive(Clone, Copy)]
 enum Source {
-    /// From so many clients, each so long after its last answer.
+    /// This many sessions, each sending its next message this long after its last acknowledgement.
     Sessions(u32, Duration),
-    /// One message after another, so far apart.
+    /// Messages arrive at this fixed interval.
     Paced(Duration),
-    /// The same over so many sessions.
+    /// Messages arrive at a fixed interval, spread over this many sessions.
     PacedSessions(u32, Duration),
 }
 
-/// Of each of some thousand messages, how long it took until its answer; sorted.
+/// Simulates some thousands of messages and returns their acknowledgement latencies, sorted.
 fn answers(source: Source, commit: Duration, lingers: bool) -> Vec<Duration> {
     const MESSAGES: u32 = 20_000;
     let (mut now, mut clients) = (monotonic(), Clients::default());
@@ -31,9 +31,9 @@ fn answers(source: Source, commit: Duration, lingers: bool) -> Vec<Duration> {
     };
     let mut coming: BTreeSet<_> = (0..count).map(|n| (now + apart * n, n)).collect();
     let (mut waiting, mut times) = (Vec::new(), Vec::new());
-    // Sessions that share a pace have something to catch up with.
+    // Paced sessions start with a backlog to catch up on.
     let mut due = now.checked_sub(100 * MS).unwrap();
-    // Lets the next message come, unless that is after `until`.
+    // Takes the next arrival, unless it is after `until`.
     let next = |coming: &mut BTreeSet<(Instant, u32)>, until| {
         if coming.first()?.0 <= until { coming.pop_first() } else { None }
     };
@@ -79,35 +79,35 @@ fn answers(source: Source, commit: Duration, lingers: bool) -> Vec<Duration> {
 }
 
 #[test]
-fn sessions_on_a_slow_disk_wait_for_one_commit_and_not_for_two() {
+fn sessions_on_a_slow_disk_wait_for_one_commit_instead_of_two() {
     let median = |lingers| answers(Source::Sessions(20, MS), 5 * MS, lingers)[10_000];
     assert_eq!((median(false), median(true)), (9 * MS, 5 * MS));
 }
 
 #[test]
-fn nobody_is_waited_for_where_commits_are_quick() {
+fn there_is_no_delay_when_commits_are_fast() {
     let all = |lingers| answers(Source::Sessions(20, MS / 10), MS, lingers);
     assert!(all(true) == all(false));
 }
 
 #[test]
-fn mail_at_a_pace_of_its_own_is_hardly_held_up() {
+fn mail_at_a_fixed_rate_is_rarely_delayed() {
     for apart in [MS / 4, MS, 3 * MS, 7 * MS, 100 * MS] {
         let times = answers(Source::Paced(apart), 5 * MS, true);
-        // Without any wait, a message takes the rest of one commit and its own.
+        // Without a delay, a message waits for the rest of the current commit plus its own.
         let held = times.iter().filter(|time| **time > 10 * MS).count();
         assert!(held < times.len() / 100, "{held} when {apart:?} apart");
     }
 }
 
 #[test]
-fn neither_are_sessions_that_have_time_to_spare() {
+fn sessions_with_idle_time_are_rarely_delayed() {
     let times = answers(Source::Sessions(20, 12 * MS), 5 * MS, true);
     assert!(times[times.len() * 98 / 100] <= 10 * MS);
 }
 
 #[test]
-fn neither_are_sessions_that_share_a_pace() {
+fn sessions_that_share_a_fixed_rate_are_barely_delayed() {
     for micros in [640, 680, 720, 800] {
         let source = Source::PacedSessions(20, Duration::from_micros(micros));
         let median = |lingers| answers(source, 5 * MS, lingers)[10_000];
@@ -116,7 +116,7 @@ fn neither_are_sessions_that_share_a_pace() {
 }
 
 #[test]
-fn one_slow_commit_and_a_full_entry_are_no_reason_to_wait() {
+fn a_single_slow_commit_or_a_full_entry_causes_no_delay() {
     let (now, mut clients) = (monotonic(), Clients::default());
     for (took, room, expected) in
         [(900, ROOM, None), (5, ROOM, Some(6)), (900, 3, None), (900, ROOM, Some(20))]

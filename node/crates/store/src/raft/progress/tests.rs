@@ -1,4 +1,4 @@
-//! In-sync replicas and stalls, from sequences of samples.
+//! Tests of in-sync tracking and stall detection, from sequences of samples.
 
 use super::*;
 
@@ -25,7 +25,8 @@ impl Sampler {
     }
 }
 
-/// n1 leads, all three nodes answer, and their logs end at `ends`.
+/// The status of a group that n1 leads, in which all three nodes respond and their logs end at
+/// `ends`.
 fn leading(ends: [u64; 3]) -> GroupFigures {
     let nodes = || (1..=3).map(NodeId);
     GroupFigures {

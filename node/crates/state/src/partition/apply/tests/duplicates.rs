@@ -1,4 +1,4 @@
-//! Possible duplicates in the state of a partition.
+//! Tests of how a partition tracks possible duplicates.
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, NodeId};
@@ -14,7 +14,7 @@ use crate::partition::apply::duplicates::{TOMBSTONES, TOMBSTONES_PER_TERM};
 use crate::partition::keys;
 use crate::{codec, testing};
 
-/// A partition with a leader.
+/// An in-memory partition, with the format and Raft term of its next entries.
 struct Led {
     partition: Partition,
     format: u32,
@@ -51,7 +51,7 @@ impl Led {
         self.apply(Draft::report(&testing::report(at, results.collect()), None));
     }
 
-    /// Marks the first attempt at recipient 0, made in `term`.
+    /// Marks the first attempt for recipient 0, made in `term`, as having an unknown result.
     fn mark(&mut self, locator: Locator, term: u64) -> Answer {
         let dot = FinalDot { locator, term, at: Timestamp(term), recipients: vec![(0, 0)] };
         self.apply(Draft::mark_unknown(NodeId(1), term, &[dot]))
@@ -107,7 +107,7 @@ fn a_late_mark_counts_only_if_a_later_leader_finished_the_recipient() {
 }
 
 #[test]
-fn tombstones_are_bounded_per_term_and_in_all() {
+fn tombstones_are_bounded_per_term_and_in_total() {
     let mut led = Led::new(2);
     let count = u16::try_from(TOMBSTONES_PER_TERM).unwrap() + 1;
     let messages: Vec<_> = (0..5).map(|_| led.submit(count.into())).collect();
@@ -122,7 +122,7 @@ fn tombstones_are_bounded_per_term_and_in_all() {
 }
 
 #[test]
-fn format_1_writes_nothing_new() {
+fn format_1_does_not_track_possible_duplicates() {
     let mut led = Led::new(1);
     let (marked, late) = (led.submit(1), led.submit(1));
     led.term = 2;

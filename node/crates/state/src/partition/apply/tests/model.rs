@@ -1,4 +1,4 @@
-//! Random commands against a simple model of the queue.
+//! Model-based test: applies random commands to a partition and to a simple reference model.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use crate::testing;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A message with so many recipients; the id may be one that is known.
+    /// Submits a message with the given number of recipients; the id may have been used before.
     Submit {
         id: u8,
         recipients: u8,
@@ -79,7 +79,7 @@ struct Open {
     due: u64,
 }
 
-/// What the queue should be.
+/// The reference model: the state that the partition is expected to have.
 #[derive(Default)]
 struct Model {
     ids: BTreeMap<u8, Locator>,
@@ -144,7 +144,7 @@ impl Model {
 struct Run {
     partition: Partition,
     model: Model,
-    /// The locators that steps choose from, finished ones too.
+    /// The locators that steps choose from, including those of finished messages.
     known: Vec<Locator>,
     last: Option<Step>,
 }
@@ -257,7 +257,7 @@ impl Run {
         assert_eq!(partition.live(partition.last), live);
     }
 
-    /// The recipients that wait are those that are open and not held.
+    /// Checks that the due index holds exactly the recipients that are open and not held.
     fn check_due(&self) {
         let rows = self.partition.state.scan(Table::Due, &[], &[255; 64], 1000).unwrap();
         let read = |key: &[u8]| keys::read_due(GROUP, key).unwrap();
@@ -277,7 +277,8 @@ impl Run {
         assert_eq!(found, expected);
     }
 
-    /// Figures counted entry by entry are those that a start reads from the rows.
+    /// Checks that the incrementally updated statistics equal those rebuilt from the rows at
+    /// startup.
     fn check_index(&self) {
         let rebuilt = Index::default();
         rebuilt.rebuild(GROUP, &self.partition.state).unwrap();
@@ -292,7 +293,7 @@ impl Run {
         assert_eq!(sizes(&rebuilt), sizes(&self.partition.index));
         for (queue, figures) in rebuilt.figures(GROUP).queues {
             let hint = self.partition.index.figures(GROUP).queues[&queue].next_due;
-            assert!(hint <= figures.next_due || figures.next_due.is_none(), "a hint is early");
+            assert!(hint <= figures.next_due || figures.next_due.is_none(), "the next-due hint must not be later than the real due time");
         }
     }
 }
@@ -301,7 +302,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn the_queue_does_what_a_simple_model_does(steps in prop::collection::vec(step(), 1..60)) {
+    fn the_partition_matches_the_reference_model(steps in prop::collection::vec(step(), 1..60)) {
         let mut run = Run {
             partition: Partition::new(),
             model: Model::default(),

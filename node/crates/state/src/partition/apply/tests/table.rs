@@ -1,4 +1,4 @@
-//! Each command on small states.
+//! Tests of each partition command on small in-memory states.
 
 use std::sync::Arc;
 
@@ -88,7 +88,7 @@ fn part(index: u64, part: u16) -> BodyPart {
 }
 
 #[test]
-fn the_number_of_a_command_is_the_slot_of_its_message() {
+fn a_message_slot_is_the_position_of_its_command_in_the_entry() {
     let mut p = Partition::new();
     let drafts = [
         submit(1, &["a@x.example"]),
@@ -104,7 +104,7 @@ fn the_number_of_a_command_is_the_slot_of_its_message() {
 }
 
 #[test]
-fn the_same_id_is_stored_once_until_it_is_forgotten() {
+fn an_id_is_deduplicated_until_its_key_expires() {
     let mut p = Partition::new();
     assert_eq!(p.one(submit(1, &["a@x.example"])), Answer::Stored(at(1, 0)));
     let before = p.state.clone();
@@ -114,7 +114,7 @@ fn the_same_id_is_stored_once_until_it_is_forgotten() {
     assert_eq!(
         p.one(submit(1, &["a@x.example"])),
         Answer::Repeated(at(1, 0)),
-        "also when it is finished"
+        "a finished message is still deduplicated"
     );
     p.one(Draft::expire(Timestamp(p.now)));
     assert_eq!(p.one(submit(1, &["a@x.example"])), Answer::Repeated(at(1, 0)), "not old enough");
@@ -124,11 +124,11 @@ fn the_same_id_is_stored_once_until_it_is_forgotten() {
 }
 
 #[test]
-fn a_message_ends_with_its_last_recipient() {
+fn a_message_is_removed_with_its_last_recipient() {
     let mut p = Partition::new();
     p.one(submit(1, &["a@x.example", "b@x.example"]));
     assert_eq!(p.one(report(at(1, 0), 1, Class::Bounced)), Answer::Changed(1));
-    assert_eq!(p.count(Table::Message), 2, "the message and its count");
+    assert_eq!(p.count(Table::Message), 2, "the message row and its count of open recipients");
     assert_eq!(p.state.released, []);
     let before = p.state.clone();
     assert_eq!(p.one(report(at(1, 0), 1, Class::Delivered)), Answer::Changed(0));
@@ -142,7 +142,7 @@ fn a_message_ends_with_its_last_recipient() {
 }
 
 #[test]
-fn a_deferred_recipient_waits_for_its_next_time() {
+fn a_deferred_recipient_is_rescheduled() {
     let mut p = Partition::new();
     p.one(submit(1, &["a@x.example"]));
     p.now += 5;
@@ -162,7 +162,7 @@ fn a_deferred_recipient_waits_for_its_next_time() {
 }
 
 #[test]
-fn a_recipient_that_is_moved_waits_in_the_other_queue_only() {
+fn a_moved_recipient_is_only_in_its_new_queue() {
     let mut p = Partition::new();
     p.one(submit(1, &["a@x.example", "b@x.example"]));
     let other: QueueName = "x.example/spare".parse().unwrap();
@@ -185,7 +185,7 @@ fn a_recipient_that_is_moved_waits_in_the_other_queue_only() {
 }
 
 #[test]
-fn a_held_recipient_does_not_wait() {
+fn a_held_recipient_is_not_in_the_due_index() {
     let mut p = Partition::new();
     p.one(submit(1, &["a@x.example"]));
     let target = Target { locator: at(1, 0), recipient: 0, record: None };
@@ -193,7 +193,7 @@ fn a_held_recipient_does_not_wait() {
     assert_eq!(p.one(hold(true)), Answer::Changed(1));
     assert_eq!(p.count(Table::Due), 0);
     assert_eq!(p.one(report(at(1, 0), 0, Class::Deferred)), Answer::Changed(1));
-    assert_eq!(p.count(Table::Due), 0, "an attempt that was under way does not release it");
+    assert_eq!(p.count(Table::Due), 0, "an attempt that was in flight does not release the hold");
     assert_eq!(p.one(hold(false)), Answer::Changed(1));
     assert_eq!(p.count(Table::Due), 1);
     p.one(hold(true));
@@ -205,7 +205,7 @@ fn a_held_recipient_does_not_wait() {
 }
 
 #[test]
-fn a_notice_comes_with_the_first_report_only() {
+fn a_dsn_is_stored_only_once_when_a_result_is_repeated() {
     let mut p = Partition::new();
     p.one(submit(1, &["a@x.example"]));
     let mut bounce = testing::report(at(1, 0), vec![testing::result(0, Class::Bounced)]);
@@ -220,7 +220,7 @@ fn a_notice_comes_with_the_first_report_only() {
 }
 
 #[test]
-fn pieces_are_claimed_by_their_message_or_expire() {
+fn chunks_are_claimed_by_their_message_or_expire() {
     let mut p = Partition::new();
     let piece = |id: u128| Draft::chunk(MessageId(id), Bytes::from_static(b"piece"));
     let answers = p.apply(&[piece(1), piece(1), piece(2)]).unwrap();
@@ -234,7 +234,7 @@ fn pieces_are_claimed_by_their_message_or_expire() {
     let long = |id, parts: &[u32]| {
         Draft::submit(&testing::submission(id, &["a@x.example"], "piecepiece"), body(parts))
     };
-    assert_eq!(p.one(long(1, &[0, 2])), Answer::Refused, "a piece of another message");
+    assert_eq!(p.one(long(1, &[0, 2])), Answer::Refused, "a chunk of another message");
     assert_eq!(p.one(long(1, &[0, 1])), Answer::Stored(at(3, 0)));
     assert_eq!(p.live(3), [part(1, 0), part(1, 1), part(1, 2)]);
     p.one(Draft::expire(Timestamp(p.now + 1)));
@@ -259,7 +259,7 @@ fn an_acknowledgement_drops_rows_once() {
 }
 
 #[test]
-fn rows_that_contradict_each_other_stop_the_node() {
+fn inconsistent_rows_stop_the_node() {
     let broken = |break_it: &dyn Fn(&mut Partition)| {
         let mut p = Partition::new();
         p.one(submit(1, &["a@x.example"]));
@@ -271,13 +271,13 @@ fn rows_that_contradict_each_other_stop_the_node() {
     };
     let drop_table =
         |table| move |p: &mut Partition| p.state.rows.retain(|(of, _), _| *of != table);
-    assert!(broken(&drop_table(Table::Due)).contains("waits false"));
+    assert!(broken(&drop_table(Table::Due)).contains("in due index false"));
     assert!(broken(&drop_table(Table::Message)).contains("missing"));
     assert!(broken(&drop_table(Table::State)).contains("no recipient is open"));
 }
 
 #[test]
-fn figures_are_kept_per_queue() {
+fn statistics_are_kept_per_queue() {
     let mut p = Partition::new();
     p.apply(&[submit(1, &["a@x.example", "b@y.example"]), submit(2, &["c@x.example"])]).unwrap();
     let queue: QueueName = "x.example/v1".parse().unwrap();
