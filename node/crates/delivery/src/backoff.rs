@@ -1,8 +1,9 @@
-//! Back-off mode of queues, and source addresses that they must not use.
+//! Back-off state: which queues are in back-off mode, and which source addresses are disabled for
+//! them.
 //!
-//! Who hears a reply tells [`Modes`]; [`turn`] decides whether that changes anything. The node goes
-//! by it at once, and `follow` shares it with the others by the state of the meta group, where it
-//! outlives this node. When a restraint ends by time, every node knows by itself.
+//! Sessions report matching replies to `BackoffState`, and `transition` decides whether the mode
+//! changes. The node applies a change immediately, then replicates it through the meta group, where
+//! it outlives this node. Expiry needs no coordination: each node evaluates the end time itself.
 
 mod notify;
 mod pending;
@@ -28,26 +29,26 @@ pub(crate) use self::sync::follow;
 pub(crate) use self::transition::Occasion;
 use self::transition::{Turn, turn};
 
-/// Characters of a reason that are kept.
+/// Maximum length of a stored reason, in characters.
 const REASON_MAX: usize = 500;
 
-/// What this node knows about restraints on queues.
+/// This node's view of back-off modes and disabled source addresses.
 pub(crate) struct Modes {
     memory: Mutex<Memory>,
     cluster: watch::Receiver<Arc<Cluster>>,
-    /// There is something to propose.
+    /// Notified when there are changes to propose.
     news: Notify,
-    /// What has changed and was not told to the queues yet.
+    /// The changes of which the affected queues have not yet been notified.
     changed: watch::Sender<BTreeSet<Subject>>,
 }
 
-/// The settings by which a queue goes at the moment.
+/// The settings that currently apply to a queue.
 #[derive(Clone, Debug)]
 pub(crate) struct InForce {
     pub(crate) settings: Arc<DomainSettings>,
-    /// They are those of back-off mode.
+    /// Whether these are the back-off settings.
     pub(crate) in_backoff: bool,
-    /// When they end by themselves.
+    /// When back-off mode expires, if it has an end.
     pub(crate) until: Option<Timestamp>,
 }
 
@@ -61,7 +62,7 @@ impl Modes {
         Arc::clone(&self.cluster.borrow().restraints)
     }
 
-    /// The settings of a queue as its mode has them now.
+    /// The settings of a queue in its current mode.
     pub(crate) fn in_force(&self, config: &Config, queue: &QueueName, now: Timestamp) -> InForce {
         let settings = config.queue(&queue.domain, &queue.vmta);
         let after = settings.backoff.to_normal_after;
@@ -78,7 +79,8 @@ impl Modes {
         }
     }
 
-    /// Is the queue in back-off mode? `settings` are its own, of either mode.
+    /// Whether the queue is in back-off mode. `settings` may be its normal or its back-off
+    /// settings.
     pub(crate) fn is_backoff(&self, queue: &QueueName, settings: &DomainSettings) -> bool {
         let after = settings.backoff.to_normal_after;
         let shown = self.shown();
@@ -87,17 +89,17 @@ impl Modes {
         word.is_some_and(|word| word.holds_at(Timestamp::now(), after))
     }
 
-    /// Is any source address disabled for any queue?
+    /// Whether any source address may be disabled for any queue.
     pub(crate) fn disables(&self) -> bool {
         self.shown().names_sources() || self.memory.lock().names_sources()
     }
 
-    /// May the queue not use a source address?
+    /// Whether `source` is disabled for the queue.
     pub(crate) fn is_disabled(&self, queue: &QueueName, source: IpAddr) -> bool {
         self.disabled_since(queue, source).is_some()
     }
 
-    /// Since when the queue may not use a source address; none if it may.
+    /// When `source` was disabled for the queue, or `None` if it is enabled.
     pub(crate) fn disabled_since(&self, queue: &QueueName, source: IpAddr) -> Option<Timestamp> {
         let shown = self.shown();
         let memory = self.memory.lock();
@@ -105,7 +107,7 @@ impl Modes {
         word.filter(|word| word.holds_at(Timestamp::now(), None)).map(|word| word.since)
     }
 
-    /// Something has happened that may change the mode of a queue.
+    /// Handles an event that may change the queue's mode.
     pub(crate) fn note(
         &self,
         queue: &QueueName,
@@ -118,7 +120,8 @@ impl Modes {
         let shown = self.shown();
         let mut memory = self.memory.lock();
         let last = memory.last_word(&shown, queue, None);
-        // Time has ended it for all already, and only the word for it is missing.
+        // On expiry every node already treats the mode as normal, but the change must still be
+        // recorded.
         let is_over = occasion == Occasion::Time && last.is_some_and(|word| word.holds);
         let in_backoff = is_over || last.is_some_and(|word| word.holds_at(now, after));
         let word = match turn(in_backoff, occasion, &settings.backoff, now) {
@@ -131,7 +134,7 @@ impl Modes {
         self.tell(Subject::of(queue, None));
     }
 
-    /// A reply asks that a queue does not use a source address any more.
+    /// Disables a source address for a queue, as requested by a reply pattern.
     pub(crate) fn disable(
         &self,
         queue: &QueueName,
@@ -158,10 +161,10 @@ impl Modes {
         self.changed.send_modify(|changed| _ = changed.insert(subject));
     }
 
-    /// Resolves when something has changed about queues, and gives what.
+    /// Waits until the back-off state of some queues changes, and returns which ones.
     pub(crate) async fn changed(&self) -> BTreeSet<Subject> {
         let mut changed = self.changed.subscribe();
-        // The sender lives as long as this.
+        // Never fails: `self` owns the sender.
         drop(changed.wait_for(|changed| !changed.is_empty()).await);
         self.changed.send_replace(BTreeSet::new())
     }

@@ -1,4 +1,4 @@
-//! What all actors and sessions of delivery share.
+//! The state and dependencies shared by all delivery actors and sessions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -41,36 +41,37 @@ use crate::session::{LargeReports, Writers};
 use crate::tls::broken_hosts::BrokenHosts;
 use crate::tls::stats::TlsLog;
 
-/// Queues remembered that wait for a source address; others wait for their time.
+/// Maximum number of queues tracked as waiting for a source address. Any others wait for their
+/// normal retry time.
 const STRANDED_MAX: usize = 10_000;
 
-/// What delivery asks of the rest of the node.
+/// The services that delivery needs from the rest of the node.
 pub struct Doors {
-    /// The queue.
+    /// The queue, which supplies mail and commits results.
     pub work: Arc<dyn Work>,
-    /// Told of every final dot.
+    /// Tracks in-doubt deliveries; notified before every final dot.
     pub doubts: Arc<dyn Doubts>,
-    /// Names and addresses.
+    /// The DNS resolver.
     pub resolver: Arc<dyn Resolve>,
-    /// Which queue follows from a domain's exchangers.
+    /// Maps a domain to its queue, based on its MX records.
     pub exchangers: Arc<Exchangers>,
-    /// The same, and what DNSSEC says of them.
+    /// The DNSSEC-validating resolver.
     pub validator: Arc<dyn Validate>,
     /// MTA-STS policies.
     pub policies: Arc<dyn StsPolicies>,
-    /// Told how connections were encrypted.
+    /// Collects the TLS result of each connection for TLS-RPT.
     pub reports: Arc<dyn TlsReports>,
-    /// What part of each limit this node has.
+    /// Allocates this node's share of each cluster-wide limit.
     pub shared: Arc<dyn Shared>,
-    /// Where source addresses are.
+    /// Locates source addresses and opens tunnels through other nodes.
     pub egress: Arc<dyn Egress>,
 }
 
-/// What outlives every actor.
+/// Shared delivery state, which outlives every actor.
 pub(crate) struct Environment {
     pub(crate) config: Arc<ArcSwap<Config>>,
     pub(crate) work: Arc<dyn Work>,
-    /// Told of every final dot.
+    /// Tracks in-doubt deliveries; notified before every final dot.
     pub(crate) doubts: Arc<dyn Doubts>,
     pub(crate) resolver: Arc<dyn Resolve>,
     pub(crate) exchangers: Arc<Exchangers>,
@@ -93,23 +94,24 @@ pub(crate) struct Environment {
     pub(crate) unknown_attempts: UnknownAttempts,
     pub(crate) limits: Limits,
     pub(crate) connectors: Connectors,
-    /// To web servers, for `type http-delivery`.
+    /// The HTTP client for `type http-delivery`.
     pub(crate) posting: Posting,
     pub(crate) broken_tls: BrokenHosts,
     pub(crate) tls_log: TlsLog,
     pub(crate) signer: Signer,
     pub(crate) board: Arc<Board>,
     pub(crate) traces: Traces,
-    /// Deliveries into files.
+    /// Limits concurrent deliveries to files.
     pub(crate) writers: Writers,
-    /// True once the node stops.
+    /// Becomes true when the node starts to shut down.
     pub(crate) stopping: watch::Sender<bool>,
-    /// Held by every session; taken when no new ones may begin.
+    /// Every session holds a clone of this sender. It is removed at shutdown, so that no new
+    /// session can start.
     pub(crate) sessions: Mutex<Option<mpsc::Sender<()>>>,
     arbiters: Vec<ArbiterHandle>,
     next_arbiter: AtomicUsize,
     next_connection: AtomicU64,
-    /// Connections begun, by virtual MTA.
+    /// The round-robin counter of each virtual MTA: the number of connections it has started.
     turns: Mutex<HashMap<String, usize>>,
 }
 
@@ -163,25 +165,26 @@ impl Environment {
         }
     }
 
-    /// Begins a transaction, unless this node must not. It is counted before it is asked about, so
-    /// that a hand-over misses none.
+    /// Begins a transaction, or returns `None` if this node may not. The transaction is registered
+    /// before the check, so that a leadership transfer cannot miss it.
     pub(crate) fn begin(&self, group: GroupId, term: u64) -> Option<Transaction> {
         let transaction = self.under_way.begin(group);
         self.work.may_begin(group, term).then_some(transaction)
     }
 
-    /// The threads of delivery in turn.
+    /// Picks a delivery thread, round-robin.
     pub(crate) fn arbiter(&self) -> &ArbiterHandle {
         let turn = self.next_arbiter.fetch_add(1, Ordering::Relaxed);
         &self.arbiters[turn % self.arbiters.len()]
     }
 
-    /// A number for a connection, for the log.
+    /// Allocates a connection number for use in the log.
     pub(crate) fn connection_number(&self) -> u64 {
         self.next_connection.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Which of its source addresses a virtual MTA that is configured uses next.
+    /// Advances and returns the round-robin counter that selects a virtual MTA's next source
+    /// address. `vmta` must be configured.
     pub(crate) fn turn(&self, vmta: &str) -> usize {
         let mut turns = self.turns.lock();
         let turn = turns.entry(vmta.to_owned()).or_default();
@@ -189,7 +192,7 @@ impl Environment {
         *turn
     }
 
-    /// Forgets virtual MTAs that are not configured any more.
+    /// Drops the round-robin counters of virtual MTAs that are no longer configured.
     pub(crate) fn forget_turns(&self, config: &Config) {
         self.turns.lock().retain(|vmta, _| config.vmtas.contains_key(vmta));
     }
@@ -201,13 +204,13 @@ impl Environment {
     /// Resolves when the node stops.
     pub(crate) async fn stopped(&self) {
         let mut stopping = self.stopping.subscribe();
-        // The sender lives as long as this.
+        // Never fails: `self` owns the sender.
         drop(stopping.wait_for(|stopping| *stopping).await);
     }
 }
 
-/// Queues that wait because no source address of theirs exists on a node that is up, or because all
-/// of their proxies are down.
+/// Queues that are deferred because none of their source addresses is on a live node, or because
+/// all of their proxies are down.
 #[derive(Debug, Default)]
 pub(crate) struct Stranded {
     queues: Mutex<HashMap<QueueName, Stuck>>,
@@ -215,11 +218,12 @@ pub(crate) struct Stranded {
 
 #[derive(Debug)]
 struct Stuck {
-    /// Why.
+    /// The reason for the deferral.
     outcome: Outcome,
-    /// A look at new work is about to begin.
+    /// Whether a scan for new mail is already scheduled.
     is_expected: bool,
-    /// What was due until when has been told, in the term of each partition.
+    /// For each partition, the Raft term and the due time up to which messages have been given the
+    /// deferral reason.
     told: HashMap<GroupId, (u64, Timestamp)>,
 }
 
@@ -234,17 +238,18 @@ impl Stranded {
         }
     }
 
-    /// The queue can be worked on.
+    /// Removes a queue that can send again.
     pub(crate) fn free(&self, queue: &QueueName) {
         self.queues.lock().remove(queue);
     }
 
-    /// All of them, to be tried again.
+    /// Removes and returns all queues, so that they can be retried.
     pub(crate) fn take(&self) -> Vec<QueueName> {
         std::mem::take(&mut *self.queues.lock()).into_keys().collect()
     }
 
-    /// Why a queue waits whose new work has to be looked at, unless somebody is about to.
+    /// Marks a scan for new mail as scheduled and returns the deferral reason. Returns `None` if
+    /// the queue is not listed or a scan is already scheduled.
     pub(crate) fn expect(&self, queue: &QueueName) -> Option<Outcome> {
         let mut queues = self.queues.lock();
         let stuck = queues.get_mut(queue).filter(|stuck| !stuck.is_expected)?;
@@ -252,13 +257,15 @@ impl Stranded {
         Some(stuck.outcome.clone())
     }
 
-    /// The look begins: what comes from now on needs another. False when the queue is free.
+    /// Marks the scheduled scan as started, so that later mail schedules another. Returns false if
+    /// the queue is no longer listed.
     pub(crate) fn look(&self, queue: &QueueName) -> bool {
         let mut queues = self.queues.lock();
         queues.get_mut(queue).is_some_and(|stuck| std::mem::take(&mut stuck.is_expected))
     }
 
-    /// Until when what was due has been told.
+    /// The due time up to which the queue's messages in `group` have been given the deferral reason
+    /// in this term.
     pub(crate) fn told(&self, queue: &QueueName, group: GroupId, term: u64) -> Timestamp {
         let queues = self.queues.lock();
         let told = queues.get(queue).and_then(|stuck| stuck.told.get(&group));
@@ -271,7 +278,8 @@ impl Stranded {
         }
     }
 
-    /// Pools have changed, perhaps: there may be another way for what was told.
+    /// Makes the next scans start from the beginning, since changed pools may offer a new route for
+    /// messages already scanned.
     pub(crate) fn look_again(&self) {
         self.queues.lock().values_mut().for_each(|stuck| stuck.told.clear());
     }

@@ -1,9 +1,10 @@
-//! The actor of one queue (`domain/vmta`) while it has work.
+//! The destination actor, which runs one queue (`domain/vmta`) while it has work.
 //!
-//! Owns alone: the queue's position in the store, its limits, which hosts are to be skipped, and
-//! its sessions. Takes [`Kick`], [`FromSession`], [`Refresh`], [`TryNow`]; sends batches to
-//! sessions and [`Idle`] to the scheduler. It reads from the queue no more than its sessions can
-//! take soon. Every change ends in [`Destination::pump`], which decides what to do next.
+//! It owns the queue's read position in the store, its limits, its list of skipped hosts and its
+//! sessions. It handles `WorkAvailable`, [`FromSession`], [`Refresh`] and [`TryNow`], sends batches
+//! to sessions, and sends [`Idle`] to the scheduler. It reads only as much from the queue as its
+//! sessions can send soon. Every handler ends by calling [`Destination::pump`], which decides what
+//! to do next.
 
 mod bulk;
 pub(crate) mod can_send;
@@ -43,38 +44,38 @@ use crate::messages::{FromSession, Idle, Kick, Refresh, SessionEvent, TryNow};
 use crate::scheduler::Scheduler;
 use crate::scheduler::due_queues::Rest;
 
-/// Batches kept ready; a page is read when there are fewer.
+/// Low-water mark for ready batches: the next page is read when there are fewer than this.
 const READY_LOW: usize = 16;
-/// Further connections wait this long at most when one failed and others work.
+/// Maximum delay before opening another connection when one has failed but others are working.
 const CONNECT_HOLD_MAX: Duration = Duration::from_secs(60);
-/// After work was lost to another node, or a sweep could not bounce anything.
+/// Delay before reading again after work was lost to another node or a sweep made no progress.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How often sessions that ended without a word are looked for.
+/// How often to check for sessions that ended without notifying the destination.
 const HEARTBEAT: Duration = Duration::from_secs(30);
-/// An idle session is kept this long at least: a queue at work may have its next message at any moment,
-/// and a new connection, with its handshakes, would take longer.
+/// Minimum time that an idle session is kept open. An active queue may get its next message at any
+/// moment, and a new connection with its handshakes would take longer.
 const LULL: Duration = Duration::from_millis(300);
-/// The same while there are places for all who want to connect: mail for a thousand domains comes back
-/// to each of them once in a while.
+/// Minimum time that an idle session is kept open while connection slots are plentiful. When mail
+/// is spread over many domains, each domain sees a message only occasionally.
 const LULL_MAX: Duration = Duration::from_secs(2);
-/// An idle session is kept this long for work that only a rate holds back.
+/// How long an idle session is kept open for work that is only delayed by a rate limit.
 const RATE_IDLE_MAX: Duration = Duration::from_secs(10);
 
-/// Can the queue's hosts be reached?
+/// Whether the queue's hosts are reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reach {
-    /// Not known: one connection finds out.
+    /// Unknown; a single connection is opened to find out.
     Probing,
-    /// Yes.
+    /// The hosts are reachable.
     Open,
-    /// Not before this time.
+    /// The hosts were unreachable; the next attempt is at this time.
     Waiting(Timestamp),
-    /// Perhaps, but a reply asked to let the queue wait until then.
+    /// A reply pattern deferred the queue until this time, although the hosts may be reachable.
     Told(Timestamp),
 }
 
 impl Reach {
-    /// Until when nothing is tried.
+    /// The time before which no attempt is made, if the queue is deferred.
     const fn until(self) -> Option<Timestamp> {
         match self {
             Self::Waiting(until) | Self::Told(until) => Some(until),
@@ -83,19 +84,22 @@ impl Reach {
     }
 }
 
-/// The actor.
+/// The actor that delivers the mail of one queue.
 pub(crate) struct Destination {
     env: Arc<Environment>,
     scheduler: Addr<Scheduler>,
     queue: QueueName,
     config: Arc<Config>,
     settings: Arc<DomainSettings>,
-    /// The settings are those of back-off mode, until this time if there is one.
+    /// Whether `settings` are the back-off settings. `mode_until` is when back-off mode ends, if it
+    /// has an end.
     in_backoff: bool,
     mode_until: Option<Timestamp>,
-    /// Virtual MTAs by which its mail goes on; without any it is delivered from here.
+    /// The virtual MTAs to which the queue's mail is rerouted. If empty, the mail is delivered from
+    /// this queue.
     goals: Vec<String>,
-    /// What waits for a later time has to move, too.
+    /// Whether a reroute sweep is needed even with no batch ready, to move messages that are not
+    /// yet due.
     must_move: bool,
     home: Home,
     feed: Feed,
@@ -108,23 +112,23 @@ pub(crate) struct Destination {
     paused: bool,
     kicks: u64,
     limits: OfQueue,
-    /// No further connection before this.
+    /// No further connection is opened before this time.
     connect_hold: Option<Instant>,
-    /// No page before this.
+    /// No page is read before this time.
     read_hold: Option<Instant>,
-    /// What others held when it was read is read again then.
+    /// When to re-read rows that were claimed by another owner when they were first read.
     again_at: Option<Instant>,
-    /// No message before this: the rate.
+    /// A rate limit allows no message before this time.
     message_hold: Option<Instant>,
-    /// No look for messages that have waited too long before this.
+    /// The queue is not scanned for expired messages before this time.
     sweep_hold: Option<Instant>,
     reading: bool,
     sweeping: bool,
     acquiring: bool,
-    /// Rung when it is to ask for a connection anew.
+    /// Notified when a pending request for a connection permit must be restarted with new limits.
     changed: Arc<Notify>,
     resting: bool,
-    /// When it rings.
+    /// The pending timer and its deadline.
     timer: Option<(Instant, SpawnHandle)>,
 }
 
@@ -178,12 +182,14 @@ impl Destination {
         destination
     }
 
-    /// Decides what to do next.
+    /// Advances the destination: reads pages, assigns batches, opens and closes sessions, and sets
+    /// the timer.
     fn pump(&mut self, ctx: &mut Context<Self>) {
         self.heed();
         self.reap();
         self.look_again();
-        // Found out anew where it holds. A time that is over would ring again and again.
+        // The hold is recomputed below if it still applies. A deadline in the past would make the
+        // timer fire continuously.
         self.message_hold = None;
         self.connect_hold = self.connect_hold.filter(|hold| *hold > monotonic());
         if self.reach.until().is_some_and(|until| until <= Timestamp::now()) {
@@ -208,27 +214,28 @@ impl Destination {
         !self.paused && self.waits_until().is_none() && !self.sweeping && !self.env.is_stopping()
     }
 
-    /// Until when nothing is tried. Mail that goes on elsewhere does not wait for this queue.
+    /// The time before which no attempt is made. Mail that is being rerouted ignores this queue's
+    /// retry delay.
     fn waits_until(&self) -> Option<Timestamp> {
         self.reach.until().filter(|_| self.goals.is_empty())
     }
 
-    /// Forgets sessions that ended without a word: their task panicked.
+    /// Removes sessions whose task panicked, and re-reads their work.
     fn reap(&mut self) {
         if self.slots.reap() {
             self.feed.rewind();
         }
     }
 
-    /// Gives ready batches to idle sessions, as far as the rate allows, and with a backlog to busy
-    /// ones: each knows its next message then before it is done with this one.
+    /// Hands ready batches to idle sessions as far as the rate limits allow. With a backlog, busy
+    /// sessions get batches too, so that they can pipeline the next message.
     fn assign(&mut self) {
         if self.ready.is_empty() {
             return;
         }
         self.assign_to(self.slots.idle());
         let is_backlog = self.ready.len() >= READY_LOW.max(self.slots.len());
-        // Under a rate, what is counted now has to go now.
+        // No prefetching under a rate limit: a message must be sent at the moment it is counted.
         if is_backlog && self.limits.messages.is_empty() && !self.limits.weighs {
             self.assign_to(self.slots.ahead(self.settings.max_msg_per_connection));
         }
@@ -239,13 +246,13 @@ impl Destination {
         for (number, source) in sessions {
             let Some(mut batch) = self.ready.pop_front() else { return };
             if let Err(when) = self.may_send(&mut batch, source, now) {
-                // A session with another address may be allowed what this one is not.
+                // A session with a different source address may still be within its limits.
                 self.message_hold = Some(self.message_hold.map_or(when, |hold| hold.min(when)));
                 self.ready.push_front(batch);
                 continue;
             }
             if let Err(mut batch) = self.slots.give(number, batch) {
-                // The session is on its way out; another one takes the batch, and is counted then.
+                // The session is closing. The batch is counted again when another session takes it.
                 batch.volumes.clear();
                 self.ready.push_front(batch);
             }
@@ -303,16 +310,17 @@ impl Destination {
             presence,
             alive,
         };
-        // With one connection nothing goes on at the same time, and a word to another thread wakes it.
+        // A single session gains nothing from another thread, and each message to that thread would
+        // cost a wake-up.
         let arbiter = match self.slots.len() {
             1 => Arbiter::current(),
             _ => self.env.arbiter().clone(),
         };
-        // On failure the arbiter has stopped, and with it the node.
+        // Spawning fails only if the arbiter has stopped, which means that the node is stopping.
         arbiter.spawn(crate::session::run(spec, assignments));
     }
 
-    /// Lets sessions go that have nothing to do, and work that cannot be done now.
+    /// Closes sessions that have been idle too long, and releases batches that cannot be sent now.
     fn release(&mut self) {
         let stopping = self.paused || self.env.is_stopping();
         if !self.may_work() && !self.ready.is_empty() {
@@ -323,7 +331,7 @@ impl Destination {
         self.slots.let_go(patience, monotonic());
     }
 
-    /// How long a session may be without work.
+    /// How long a session may stay idle before it is closed.
     fn patience(&self) -> Duration {
         let lull = if self.env.limits.are_scarce() { LULL } else { LULL_MAX };
         let idle = self.settings.connection_idle_timeout.max(lull);
@@ -331,7 +339,8 @@ impl Destination {
         if soon || !self.ready.is_empty() { idle.max(RATE_IDLE_MAX) } else { idle }
     }
 
-    /// Tells the scheduler when there is nothing to do for now.
+    /// Notifies the scheduler when the destination has nothing to do, and stops the actor if the
+    /// scheduler agrees.
     fn rest(&mut self, ctx: &mut Context<Self>) {
         let active = self.reading || self.sweeping || self.acquiring || self.resting;
         let now = Timestamp::now();
@@ -339,7 +348,8 @@ impl Destination {
         if active || soon || !self.ready.is_empty() || self.slots.len() > 0 {
             return;
         }
-        // Others hold some of the mail, a session of an earlier life perhaps: it is looked at soon.
+        // Some mail is claimed by another owner, perhaps a session of a previous actor. Keep
+        // running to re-read it soon.
         if self.may_work() && self.feed.is_held_elsewhere() {
             return;
         }
@@ -357,7 +367,7 @@ impl Destination {
         let asking = self.scheduler.send(idle).into_actor(self);
         ctx.spawn(asking.map(|answer, this, ctx| {
             this.resting = false;
-            // Without a scheduler the next one starts a new destination.
+            // If the scheduler has died, its replacement starts a new destination.
             if answer.unwrap_or(true) {
                 ctx.stop();
             } else {
@@ -366,7 +376,7 @@ impl Destination {
         }));
     }
 
-    /// Sets the timer for what only waits for time.
+    /// Sets the timer for the earliest pending deadline.
     fn arm(&mut self, ctx: &mut Context<Self>) {
         let now = monotonic();
         let until = |at: Timestamp| now + at.since(Timestamp::now());
@@ -384,7 +394,8 @@ impl Destination {
             (self.slots.len() > 0).then(|| now + HEARTBEAT),
         ];
         let first = times.into_iter().flatten().min();
-        // One that rings too early does no harm, and each message puts the time off a little.
+        // Keep a timer that fires early: that is harmless, and avoids resetting it whenever a
+        // message pushes the deadline back.
         if let (Some((rings, _)), Some(first)) = (&self.timer, first)
             && *rings <= first
         {
@@ -408,7 +419,8 @@ impl Actor for Destination {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        // Two messages per session at most wait at a time; more senders wait their turn.
+        // Each session has at most two messages pending; further senders wait for space in the
+        // mailbox.
         ctx.set_mailbox_capacity(64);
         self.pump(ctx);
     }
@@ -456,7 +468,8 @@ impl Handler<FromSession> for Destination {
     type Result = ();
 
     fn handle(&mut self, FromSession { session, what }: FromSession, ctx: &mut Self::Context) {
-        // What a session tells may have changed the mode, and counts under the new one.
+        // The session may have just changed the back-off mode, and its event must be handled under
+        // the new mode.
         self.heed();
         match what {
             SessionEvent::Willing => self.slots.willing(session),

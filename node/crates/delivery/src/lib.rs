@@ -1,12 +1,13 @@
-//! Outbound: scheduler, destinations, sessions, limits and routes.
+//! Outbound delivery: scheduler, destinations, sessions, limits and routing.
 //!
-//! The scheduler knows which queue has work when. It starts one destination per queue with work;
-//! a destination reads the queue page by page, keeps to its limits, and gives batches to sessions.
-//! A session is a task with one connection and one [`crate::smtp::client::Client`]; it reports
-//! what it did to the queue. `message` lists what they say to each other.
+//! The scheduler tracks when each queue has mail due and starts one destination actor per active
+//! queue. A destination reads its queue page by page, enforces the queue's limits, and hands
+//! batches to sessions. A session is a task with one connection and one
+//! [`crate::smtp::client::Client`]; it commits its delivery results to the queue. The module
+//! `messages` defines the messages that they exchange.
 //!
-//! Refuses to send what another node is responsible for: every transaction asks
-//! [`crate::queue::door::Work::may_send`] before its start and before its end.
+//! A node never sends mail for which another node is responsible: every transaction checks
+//! [`crate::queue::door::Work::may_send`] before it starts and before it ends.
 
 mod backoff;
 mod bulk;
@@ -51,13 +52,14 @@ pub use self::route::probe::{Sight, Visit};
 use self::scheduler::{Scheduler, retry_on_new_mail, tls_blocked};
 use self::tls::broken_hosts;
 
-/// Between looks at new work.
+/// Minimum interval between polls for new work, so that wake-ups are batched.
 const GATHER: Duration = Duration::from_millis(2);
-/// How often the scheduler is looked after.
+/// How often the supervisor checks that the scheduler is still running.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a hand-over waits for transactions that have not come to their final dot.
+/// How long a leadership transfer waits before it cancels transactions that have not sent their
+/// final dot.
 const CALL_OFF_AFTER: Duration = Duration::from_secs(3);
-/// How often a hand-over looks whether work on a group has ended.
+/// How often a leadership transfer checks whether a group still has transactions in flight.
 const IDLE_POLL: Duration = Duration::from_millis(10);
 
 /// Outbound delivery of this node.
@@ -65,7 +67,7 @@ pub struct Delivery {
     env: Arc<Environment>,
     scheduler: Arc<Mutex<Addr<Scheduler>>>,
     arbiter: ArbiterHandle,
-    /// Ends when the last session has.
+    /// Closes when the last session has ended.
     sessions: tokio::sync::Mutex<mpsc::Receiver<()>>,
 }
 
@@ -74,7 +76,7 @@ impl Delivery {
     ///
     /// # Panics
     ///
-    /// When `arbiters` is empty.
+    /// Panics if `arbiters` is empty.
     #[must_use]
     pub fn start(config: Arc<ArcSwap<Config>>, doors: Doors, arbiters: Vec<ArbiterHandle>) -> Self {
         let arbiter = arbiters.first().expect("delivery needs a thread").clone();
@@ -86,8 +88,8 @@ impl Delivery {
         Self { env, scheduler, arbiter, sessions: tokio::sync::Mutex::new(sessions) }
     }
 
-    /// Takes a new configuration to use: files of TLS are read again, limits and settings hold
-    /// from the next connection or message on.
+    /// Applies a reloaded configuration. TLS files are read again; limits and settings take effect
+    /// from the next connection or message.
     pub fn config_changed(&self) {
         self.env.limits.reconfigure(&self.env.config.load());
         self.env.connectors.clear();
@@ -98,24 +100,26 @@ impl Delivery {
         self.tell(Changed);
     }
 
-    /// Files that TLS towards servers uses have changed: they are read for the next connection.
+    /// Notifies delivery that its outbound TLS files have changed. They are read again for the next
+    /// connection.
     pub fn tls_files_changed(&self) {
         self.env.connectors.clear();
     }
 
-    /// Figures of the node.
+    /// The delivery counters of this node.
     #[must_use]
     pub fn counters(&self) -> &Counters {
         &self.env.board.counters
     }
 
-    /// DKIM signatures made since the start, and those that were asked for and not made.
+    /// The number of DKIM signatures made since startup, and the number that were requested but
+    /// could not be made.
     #[must_use]
     pub fn signatures(&self) -> (u64, u64) {
         self.env.signer.counts()
     }
 
-    /// What is known about queues: connections, last errors, recent events, when they go on.
+    /// The status of each queue: connections, last error, recent events and next due time.
     #[must_use]
     pub fn activity(&self) -> HashMap<QueueName, Activity> {
         let mut known = self.env.board.activity();
@@ -126,51 +130,51 @@ impl Delivery {
         known
     }
 
-    /// Is nothing of the queue due, now or later? Its recipients, if it has any, are held then, or their
-    /// job is paused.
+    /// Whether the queue has nothing due, now or later. Any recipients in it are then on hold or
+    /// belong to a paused job.
     #[must_use]
     pub fn is_on_hold(&self, queue: &QueueName) -> bool {
         self.env.agenda.lock().is_on_hold(queue)
     }
 
-    /// The dialogue of the queue's next connection. The channel is bounded: a reader that is too
-    /// slow misses lines. None when too many operators wait already.
+    /// Subscribes to the SMTP transcript of the queue's next connection. The channel is bounded, so
+    /// a slow reader misses lines. Returns `None` if there are too many subscribers.
     #[must_use]
     pub fn trace(&self, queue: QueueName) -> Option<mpsc::Receiver<TraceLine>> {
         self.env.traces.subscribe(queue)
     }
 
-    /// Looks at a host as an operator asks for it. Dropping the receiver ends it.
+    /// Probes a host on behalf of an operator. Dropping the receiver cancels the probe.
     #[must_use]
     pub fn visit(&self, visit: Visit) -> mpsc::Receiver<Sight> {
         probe::begin(&self.env, visit)
     }
 
-    /// Could mail of this queue be sent now, as far as operators and receivers have said? Nothing is
-    /// tried to find out.
+    /// Whether the queue could send now, judging by pause rules, back-off mode and its source
+    /// addresses. No connection is attempted.
     #[must_use]
     pub fn is_free(&self, queue: &QueueName) -> bool {
         can_send::is_free(&self.env, queue)
     }
 
-    /// Tries a queue now that waits because its hosts could not be reached.
+    /// Immediately retries a queue that is waiting because its hosts were unreachable.
     pub fn wake(&self, queue: QueueName) {
         self.tell(Hasten(queue));
     }
 
-    /// Lets these recipients go on by other virtual MTAs, which take turns. Gives how many do: those that
-    /// are being sent stay.
+    /// Moves the given recipients to the virtual MTAs `to`, round-robin, and returns how many were
+    /// moved. Recipients in flight are not moved.
     pub async fn reroute(&self, messages: Vec<(Locator, Vec<u16>)>, to: &[String]) -> u64 {
         manual_reroute::reroute(&self.env, messages, to).await
     }
 
-    /// Shares the memory of hosts whose TLS is broken with the other nodes, until delivery stops.
+    /// Shares the list of hosts with broken TLS with the other nodes. Runs until delivery stops.
     pub fn share_broken_tls(&self, meta: Arc<dyn Meta>) -> impl Future<Output = ()> + use<> {
         broken_hosts::share(Arc::clone(&self.env), meta)
     }
 
-    /// Shares back-off mode and disabled source addresses with the other nodes, and tells operators
-    /// of them, until delivery stops.
+    /// Shares back-off modes and disabled source addresses with the other nodes, and notifies
+    /// operators of changes. Runs until delivery stops.
     pub fn share_modes(
         &self,
         meta: Arc<dyn Meta>,
@@ -179,32 +183,33 @@ impl Delivery {
         backoff::follow(Arc::clone(&self.env), meta, inbox)
     }
 
-    /// Hosts whose TLS is broken that this node alone knows of.
+    /// The hosts with broken TLS that this node has seen and that are not yet in the cluster state.
     #[must_use]
     pub fn broken_tls(&self) -> Vec<BrokenHost> {
         self.env.broken_tls.own()
     }
 
-    /// Forgets those of a name or address, `*` for all; gives how many.
+    /// Removes this node's own broken-TLS entries for a host name or address (`*` for all). Returns
+    /// how many were removed.
     pub async fn forget_broken_tls(&self, word: &str) -> u64 {
         self.env.broken_tls.forget(word).await
     }
 
-    /// What happened with TLS in the last hour.
+    /// Outbound TLS statistics for the last hour.
     #[must_use]
     pub fn tls_lately(&self) -> TlsLately {
         self.env.tls_log.lately()
     }
 
-    /// What happened with TLS since the start.
+    /// Outbound TLS statistics since startup.
     #[must_use]
     pub fn tls_since_start(&self) -> TlsTally {
         self.env.tls_log.since_start()
     }
 
-    /// Resolves when no transaction of `group` has an outcome that is not on record: those under
-    /// way are finished, or called off before their final dot when they take long. New ones are
-    /// the queue's to keep back.
+    /// Resolves when no transaction of `group` has an uncommitted result. Transactions in flight
+    /// may finish; slow ones are cancelled if they have not sent their final dot. The queue is
+    /// responsible for preventing new transactions.
     pub async fn idle(&self, group: GroupId) {
         let under_way = &self.env.under_way;
         let finished = async {
@@ -217,15 +222,16 @@ impl Delivery {
         }
         let called_off = under_way.call_off(group);
         if called_off > 0 {
-            tracing::info!("{group}: {called_off} transactions are left to the next leader");
+            tracing::info!("{group}: cancelled {called_off} transactions, the next leader will send their \
+                 messages");
         }
         while under_way.any_finishing(group) {
             tokio::time::sleep(IDLE_POLL).await;
         }
     }
 
-    /// Ends delivery in order: no new work, sessions finish their message and quit. Resolves when
-    /// the last one has.
+    /// Stops delivery gracefully: no new work starts, and each session finishes its current message
+    /// and quits. Resolves when the last session has ended.
     pub async fn stop(&self) {
         self.env.stopping.send_replace(true);
         drop(self.env.sessions.lock().take());
@@ -241,7 +247,7 @@ impl Delivery {
     {
         let scheduler = self.scheduler.lock().clone();
         self.arbiter.spawn(async move {
-            // A scheduler that is gone is replaced by one that looks at everything.
+            // If the scheduler has died, its replacement rechecks every queue.
             let _gone = scheduler.send(message).await;
         });
     }
@@ -252,7 +258,8 @@ fn start_scheduler(env: &Arc<Environment>, arbiter: &ArbiterHandle) -> Addr<Sche
     Scheduler::start_in_arbiter(arbiter, move |_| Scheduler::new(env))
 }
 
-/// Brings new work and changed switches to the scheduler, and starts it again when it is gone.
+/// Forwards new work and changes of pause rules to the scheduler, and restarts the scheduler if it
+/// dies.
 async fn supervise(
     env: Arc<Environment>,
     scheduler: Arc<Mutex<Addr<Scheduler>>>,
@@ -268,7 +275,7 @@ async fn supervise(
     loop {
         let address = scheduler.lock().clone();
         if !address.connected() {
-            tracing::error!("the scheduler failed unexpectedly and is started again");
+            tracing::error!("the scheduler failed unexpectedly, restarting it");
             *scheduler.lock() = start_scheduler(&env, &arbiter);
             continue;
         }
@@ -283,18 +290,20 @@ async fn supervise(
             continue;
         }
         if !restrained.is_empty() {
-            // One that is gone is replaced by one whose queues find out by themselves.
+            // If the scheduler has died, the destinations of its replacement read the current mode
+            // themselves.
             let _gone = address.send(Restrained(std::mem::take(&mut restrained))).await;
             continue;
         }
         if let Some(queue) = stranded.pop() {
-            // A scheduler that is gone is replaced by one that looks at everything.
+            // If the scheduler has died, its replacement rechecks every queue.
             let _gone = address.send(Hasten(queue)).await;
             continue;
         }
         tokio::select! {
             () = env.stopped() => return,
-            // Under load, one look for all that comes within it: it goes through all actors.
+            // Under load, collect all wake-ups of one interval into one message, because it passes
+            // through every actor.
             wakes = async {
                 tokio::time::sleep_until(next_look).await;
                 env.work.wakes().await
@@ -309,11 +318,11 @@ async fn supervise(
                 Ok(()) => must_tell = true,
                 Err(_) => return,
             },
-            // The sender lives as long as the environment.
+            // Never fails: the sender lives as long as the environment.
             Ok(()) = addresses.changed() => stranded = env.stranded.take(),
             Ok(()) = proxies.changed() => stranded = env.stranded.take(),
             changed = env.modes.changed() => {
-                // An address that is enabled again may be what a queue waits for.
+                // A queue may be waiting for a source address that has just been re-enabled.
                 if changed.iter().any(|subject| subject.source.is_some()) {
                     stranded = env.stranded.take();
                 }
@@ -324,7 +333,7 @@ async fn supervise(
     }
 }
 
-/// Lets connections begin or end when shares of limits change.
+/// Grants or revokes connection slots whenever this node's share of a limit changes.
 async fn keep_limits(env: Arc<Environment>) {
     let mut changed = env.limits.changed();
     loop {

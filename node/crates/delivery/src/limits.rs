@@ -1,8 +1,8 @@
-//! Limits on connections and rates that queues, and nodes, share.
+//! Connection and rate limits that are shared between queues and between nodes.
 //!
-//! `total-max-smtp-out` is a limit of this node. All others hold for the cluster: what part of them
-//! this node may use, [`Shared`] says, and `book` keeps to it. Of those that wait for a connection,
-//! the queue of the highest priority gets the next one.
+//! `total-max-smtp-out` applies to this node alone. All other limits are cluster-wide:
+//! `LimitAllocator` determines this node's share, and the usage table enforces it. When queues wait
+//! for a connection, the one with the highest priority gets the next slot.
 
 mod key;
 mod preempt;
@@ -31,10 +31,10 @@ pub use self::shared::{Alone, Share, Shared, Usage};
 use self::usage::{Book, Place};
 pub(crate) use self::volume::{LOOK_AGAIN, Volume};
 
-/// After somebody has found no place, places are taken to be scarce for so long.
+/// Connection slots count as scarce for this long after a request found none free.
 const SCARCE_FOR: Duration = Duration::from_secs(10);
 
-/// The right to one connection; it ends when it is dropped.
+/// The permission to hold one connection. Released on drop.
 #[derive(Debug)]
 pub(crate) struct Permit {
     recall: Arc<Recall>,
@@ -44,22 +44,23 @@ pub(crate) struct Permit {
 }
 
 impl Permit {
-    /// Resolves when the connection is to end after its current message.
+    /// Resolves when the connection must close after its current message.
     pub(crate) async fn recalled(&self) {
         self.recall.raised(Stage::Finish).await;
     }
 
-    /// Resolves when the connection is to end before anything else becomes final.
+    /// Resolves when the connection must close immediately, without sending another final dot.
     pub(crate) async fn stopped(&self) {
         self.recall.raised(Stage::Stop).await;
     }
 
-    /// Has the connection been asked to end after its current message?
+    /// Whether the connection has been asked to close after its current message.
     pub(crate) fn is_recalled(&self) -> bool {
         self.recall.stage() > Stage::Stay
     }
 
-    /// What the connection has to do, as of now: after a pause of this node, too. Looks at each limit.
+    /// Re-evaluates every limit and returns whether the connection must close. The answer is
+    /// current even if this process was just suspended.
     pub(crate) fn stage(&self) -> Stage {
         let now = monotonic();
         for place in &*self.places.lock() {
@@ -69,7 +70,8 @@ impl Permit {
     }
 }
 
-/// `total-max-smtp-out`. With 0 nothing is sent. The budget of file descriptors can lower it.
+/// The limit `total-max-smtp-out`, lowered to the file descriptor budget if necessary. With 0,
+/// nothing is sent.
 fn total(config: &Config) -> Bound {
     let most = descriptors::budget().map_or(u32::MAX, |budget| budget.most(Consumer::Outbound));
     let units = u64::from(config.server.total_max_smtp_out.min(most));
@@ -80,10 +82,10 @@ fn total(config: &Config) -> Bound {
 #[derive(Debug)]
 pub(crate) struct Limits {
     book: Arc<Book>,
-    /// What is in use of `total`, which this node shares with nobody.
+    /// The usage of `total`, which is not shared with other nodes.
     own: Arc<Book>,
     total: Mutex<Bound>,
-    /// Until when places are scarce.
+    /// Connection slots count as scarce until this time.
     scarce_until: Mutex<Option<Instant>>,
 }
 
@@ -97,7 +99,8 @@ impl Limits {
         }
     }
 
-    /// Has somebody found no place of late? Then connections without work are better closed soon.
+    /// Whether a request recently found no free slot, in which case idle connections should close
+    /// sooner.
     pub(crate) fn are_scarce(&self) -> bool {
         self.scarce_until.lock().is_some_and(|until| monotonic() < until)
     }
@@ -106,38 +109,41 @@ impl Limits {
         *self.scarce_until.lock() = Some(monotonic() + SCARCE_FOR);
     }
 
-    /// Takes the limits of a new configuration; connections beyond them end after their current
-    /// message. The limits of queues are named anew by whoever asks for them.
+    /// Applies the node's limit from a new configuration; excess connections close after their
+    /// current message. Per-queue limits need no update, because callers pass them with every
+    /// request.
     pub(crate) fn reconfigure(&self, config: &Config) {
         let total = total(config);
         self.own.resize(&total, monotonic());
         *self.total.lock() = total;
     }
 
-    /// Changes when [`Self::settle`] has something to do.
+    /// A watch that changes when shares have changed and `rebalance` should be called.
     pub(crate) fn changed(&self) -> tokio::sync::watch::Receiver<u64> {
         self.book.shared().changed()
     }
 
-    /// Does what changed shares ask for, and looks after those that wait. To be called every second.
+    /// Applies changed shares and serves waiting requests. Must be called every second.
     pub(crate) fn settle(&self) {
         let now = monotonic();
         self.book.settle(now);
         self.own.settle(now);
     }
 
-    /// Waits for the right to a connection under all of `bounds`. `more` is how many could be used
-    /// now.
+    /// Waits for a connection permit under all of `bounds`. `more` is how many connections the
+    /// caller could use now.
     pub(crate) async fn acquire(&self, bounds: &[Bound], more: u64, priority: Priority) -> Permit {
         loop {
             let recall = Arc::new(Recall::new(priority));
             let places = self.places(&self.book, bounds, &recall, more).await;
             let total = [self.total.lock().clone()];
-            // Always in this order: nobody holds the scarcer right while waiting for the other.
+            // Always take the node-wide slot last, so that this scarcer slot is never held while
+            // waiting for the others.
             let total = tokio::select! {
                 biased;
                 total = self.places(&self.own, &total, &recall, 1) => total,
-                // Nor does it keep what somebody of higher priority could use.
+                // If preempted while waiting, release the slots for the higher-priority queue and
+                // start over.
                 () = recall.raised(Stage::Finish) => continue,
             };
             let _socket = tokio::select! {
@@ -151,7 +157,7 @@ impl Limits {
         }
     }
 
-    /// Waits for a file descriptor. Idle connections close sooner while one is waited for.
+    /// Waits for a file descriptor. Idle connections close sooner during the wait.
     async fn socket(&self) -> Lease {
         if let Some(lease) = descriptors::try_lease(Consumer::Outbound) {
             return lease;
@@ -160,7 +166,7 @@ impl Limits {
         descriptors::lease(Consumer::Outbound).await
     }
 
-    /// Waits for a place under each of `bounds`.
+    /// Waits for a slot under each of `bounds`.
     async fn places(
         &self,
         book: &Arc<Book>,
@@ -180,8 +186,8 @@ impl Limits {
         }
     }
 
-    /// Takes further limits for a connection that has a permit: those of its source address. False
-    /// when one of them has no place left.
+    /// Adds slots under further limits, those of the source address, to an existing permit. Returns
+    /// false if one of them has no free slot.
     pub(crate) fn extend(&self, permit: &Permit, bounds: &[Bound]) -> bool {
         let Some(places) = self.book.try_take(bounds, &permit.recall, monotonic()) else {
             self.note_scarcity();
@@ -191,31 +197,32 @@ impl Limits {
         true
     }
 
-    /// Gives back the places of `bounds`, for a connection that did not come about.
+    /// Releases a permit's slots under `bounds`, after a connection attempt has failed.
     pub(crate) fn give_back(&self, permit: &Permit, bounds: &[Bound]) {
         let of_bounds = |place: &Place| bounds.iter().any(|bound| place.is_of(&bound.key));
         let gone: Vec<Place> = permit.places.lock().extract_if(.., |p| of_bounds(p)).collect();
-        // Outside of the lock, since that looks at the limits.
+        // Drop the slots outside the lock, because releasing a slot re-evaluates its limit.
         drop(gone);
     }
 
-    /// Takes `events` of each of `bounds`, or says when that may be tried again.
+    /// Charges `events` to each of `bounds`, or returns the time to try again.
     pub(crate) fn spend(&self, bounds: &[Bound], events: u32, now: Instant) -> Result<(), Instant> {
         self.book.spend(bounds, events, now)
     }
 
-    /// Takes back `events` of each of `bounds` that did not happen.
+    /// Refunds `events` that were charged to each of `bounds` but did not happen.
     pub(crate) fn unspend(&self, bounds: &[Bound], events: u32) {
         self.book.give_back(bounds, events);
     }
 
-    /// Would [`Self::spend`] take anything of `bounds` now? Else when that may be.
+    /// Checks whether [`Self::spend`] would succeed now, without charging anything. If not, returns
+    /// the time to try again.
     pub(crate) fn ready(&self, bounds: &[Bound], now: Instant) -> Result<(), Instant> {
         self.book.spend(bounds, 0, now)
     }
 
-    /// Takes the bytes of a message that goes now, as [`Self::spend`] does; what is not delivered
-    /// comes back, so it may be tried again before its time. None without bounds.
+    /// Charges a message's bytes like [`Self::spend`]. Undelivered bytes are refunded, so the retry
+    /// time in an error is capped. Returns `None` if `bounds` is empty.
     pub(crate) fn charge(
         &self,
         bounds: Vec<Bound>,

@@ -1,9 +1,9 @@
-//! The messages between the actors of delivery. Reading this file is reading how they work
+//! The actor messages of delivery, which show how the scheduler, destinations and sessions work
 //! together.
 //!
 //! ```text
-//! queue --NewWork--> Scheduler --Kick--> Destination --Batch--> session (task)
-//!                    Scheduler <--Idle-- Destination <--FromSession--
+//! queue --NewWork--> Scheduler --WorkAvailable--> Destination --Batch--> session (task)
+//!                    Scheduler <------Idle------- Destination <--FromSession--
 //! ```
 
 use std::collections::BTreeSet;
@@ -21,128 +21,131 @@ use crate::outcome::classify::QueueFailure;
 use crate::outcome::record::Path;
 use crate::scheduler::due_queues::Rest;
 
-/// To the scheduler: queues have work that was not there before.
+/// To the scheduler: queues have new work.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct NewWork(pub(crate) Arc<[Wake]>);
 
-/// To the scheduler: switches or the configuration have changed.
+/// To the scheduler: the pause rules or the configuration have changed.
 #[derive(Clone, Copy, Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Changed;
 
-/// To the scheduler: these queues have another mode, or other source addresses.
+/// To the scheduler: the back-off mode or the disabled source addresses of these queues have
+/// changed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Restrained(pub(crate) BTreeSet<Subject>);
 
-/// To the scheduler: an operator wants a queue tried now.
+/// To the scheduler: retry this queue now, for example at an operator's request.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Hasten(pub(crate) QueueName);
 
-/// To the scheduler: a destination has nothing to do. True lets it go; false says that there is
-/// a [`Kick`] on its way.
+/// To the scheduler: a destination has nothing to do. The reply is true if it may stop, and false
+/// if a `WorkAvailable` message is in flight to it.
 #[derive(Debug, Message)]
 #[rtype(result = "bool")]
 pub(crate) struct Idle {
     pub(crate) queue: QueueName,
     pub(crate) from: Addr<Destination>,
-    /// The number of the last kick that it has seen.
+    /// The sequence number of the last `WorkAvailable` message that the destination has handled.
     pub(crate) kicks: u64,
-    /// What is left to do later.
+    /// The work that remains for later.
     pub(crate) rest: Rest,
 }
 
-/// To a destination: there is work.
+/// To a destination: its queue has work due.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Kick {
-    /// Counted from 1.
+    /// The sequence number of this message, starting at 1.
     pub(crate) number: u64,
     pub(crate) group: GroupId,
     pub(crate) due: Timestamp,
-    /// All of it, if that is a few recipients that have just come.
+    /// The new rows themselves, if the work consists only of a few newly arrived recipients.
     pub(crate) arrivals: Option<Arrivals>,
 }
 
-/// To a destination: settings or switches have changed; what was set aside may go on.
+/// To a destination: the settings or pause rules have changed, so paused recipients may be sendable
+/// again.
 #[derive(Clone, Copy, Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Refresh;
 
-/// To a destination: an operator wants it to stop waiting.
+/// To a destination: cancel the retry delay and try now.
 #[derive(Clone, Copy, Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct TryNow;
 
-/// To a destination: what became of a session.
+/// To a destination: an event from one of its sessions.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct FromSession {
-    /// Number of the session in its destination.
+    /// The session's number within its destination.
     pub(crate) session: u64,
     pub(crate) what: SessionEvent,
 }
 
 #[derive(Debug)]
 pub(crate) enum SessionEvent {
-    /// It wants its first message before it connects: for that one it chooses the host.
+    /// The session needs its first message before it connects, because the message determines the
+    /// host.
     Willing,
-    /// It can take a batch. It says so again when its next connection has another local address.
+    /// The session can accept a batch. Sent again if it reconnects from a different source address.
     Ready {
-        /// Hosts that could not be reached on the way.
+        /// Hosts that were tried first and could not be reached.
         unreachable: Vec<SocketAddr>,
-        /// The local address of its connection, where limits depend on it.
+        /// The connection's source address, if limits depend on it.
         source: Option<IpAddr>,
     },
-    /// Hosts that others have no use for could not be reached.
+    /// These hosts could not be reached, and other sessions should skip them.
     Unreachable(Vec<SocketAddr>),
-    /// It is done with its batch.
+    /// The session has finished a batch.
     Ended {
         result: BatchEnd,
-        /// It takes no more.
+        /// Whether the session accepts no further batches.
         last: bool,
     },
-    /// It is over. No message follows.
+    /// The session has ended. This is its last event.
     Gone(SessionEnd),
 }
 
-/// What became of a batch.
+/// How the processing of a batch ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BatchEnd {
-    /// The queue knows the results, or the message was gone already.
+    /// The results were handed to the queue, or the message no longer existed.
     Reported {
-        /// The earliest time at which one of its recipients is to be tried again.
+        /// The earliest retry time of its deferred recipients.
         later: Option<Timestamp>,
     },
-    /// An operator's switch holds the message.
+    /// The message belongs to a paused job.
     SetAside,
-    /// Nothing was decided for some recipients; they are still due.
+    /// Some recipients got no result and are still due.
     NotTried,
-    /// This node is not responsible any more.
+    /// This node is no longer responsible for the message's partition.
     Lost,
 }
 
-/// Why a session is over.
+/// Why a session ended.
 #[derive(Debug)]
 pub(crate) enum SessionEnd {
-    /// Nothing is wrong with the queue.
+    /// The session ended normally.
     Finished,
-    /// It never took a message.
+    /// The session failed before it could send a message.
     Failed {
         failure: QueueFailure,
-        /// The way of the last attempt, for the accounting row.
+        /// The connection details of the last attempt, for the accounting record.
         path: Box<Path>,
-        /// What the recipient's domain asks of encryption stood in the way; the session goes on
-        /// with the messages that set it aside.
+        /// Whether the recipient domain's TLS policy caused the failure. The session then goes on
+        /// to send the messages with `TLS-Required: no`.
         by_domain: bool,
     },
-    /// The server ended the connection before it had taken a message.
+    /// The server closed the connection before any message was sent.
     Unused { failure: QueueFailure, path: Box<Path> },
-    /// No source address may open a connection before then.
+    /// Limits allow no source address to connect before this time.
     Held { until: Instant },
-    /// The server said 421, and that means that the host is not available. Without a host, it was the
-    /// address of the connection that the server refused, and another one may do.
+    /// The server replied 421, which is taken to mean that the host is unavailable. `host` is
+    /// `None` if the server refused only the source address, so that another address may work.
     HostUnavailable { host: Option<SocketAddr>, failure: QueueFailure, path: Box<Path> },
 }

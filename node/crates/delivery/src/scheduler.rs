@@ -1,8 +1,8 @@
-//! The actor that knows which queue has work when, one per node.
+//! The scheduler actor, one per node, which starts a destination for each queue that has work due.
 //!
-//! Owns alone: which queues somebody works on, and which wait for an operator. What is due when
-//! stands in the agenda, which outlives it. Takes [`NewWork`], [`Idle`], [`Changed`], [`Hasten`];
-//! sends [`Kick`], [`Refresh`], [`TryNow`] to destinations and starts them.
+//! It owns the sets of active and paused queues. Due times are kept in `DueQueues`, which outlives
+//! the actor. It handles [`NewWork`], [`Idle`], `SettingsChanged` and `RetryNow`, and sends
+//! `WorkAvailable`, [`Refresh`] and [`TryNow`] to destinations.
 
 pub(crate) mod due_queues;
 pub(crate) mod retry_on_new_mail;
@@ -25,22 +25,23 @@ use crate::context::Environment;
 use crate::destination::Destination;
 use crate::messages::{Changed, Hasten, Idle, Kick, NewWork, Refresh, Restrained, TryNow};
 
-/// Queues started in one go.
+/// Maximum number of queues started in one pass.
 const START_MAX: usize = 1000;
-/// How often destinations that are gone are looked for.
+/// How often to check for destinations that have died.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
-/// After a destination's mailbox was full.
+/// Retry delay after a destination's mailbox was full.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
 
-/// A destination at work.
+/// A running destination.
 struct Live {
     address: Addr<Destination>,
-    /// Kicks sent.
+    /// The number of `WorkAvailable` messages sent to it.
     kicks: u64,
 }
 
 impl Live {
-    /// Says that there is work. False when the mailbox has no room, or nobody is there any more.
+    /// Notifies the destination of new work. Returns false if its mailbox is full or it has
+    /// stopped.
     fn kick(&mut self, group: GroupId, due: Timestamp, arrivals: Option<Arrivals>) -> bool {
         let number = self.kicks + 1;
         let is_told = self.address.try_send(Kick { number, group, due, arrivals }).is_ok();
@@ -51,15 +52,15 @@ impl Live {
     }
 }
 
-/// The actor.
+/// The actor that starts and wakes the destinations of this node.
 pub(crate) struct Scheduler {
     env: Arc<Environment>,
     live: HashMap<QueueName, Live>,
     /// Queues that have work and are paused.
     parked: HashSet<QueueName>,
-    /// Some destination has not heard of a change.
+    /// Whether some destination still has to be sent a `Refresh`.
     must_refresh: bool,
-    /// When destinations that are gone are looked for again.
+    /// When to next check for destinations that have died.
     next_watch: Instant,
     timer: Option<SpawnHandle>,
 }
@@ -74,7 +75,8 @@ impl Scheduler {
         self.env.work.led().into_iter().map(|(group, _)| group).collect()
     }
 
-    /// Has work looked at from its beginning, in all partitions.
+    /// Makes the queues due immediately, to be read from their beginning in all partitions that
+    /// this node leads.
     fn hasten(&self, queues: impl IntoIterator<Item = QueueName>) {
         let groups = self.led();
         let mut agenda = self.env.agenda.lock();
@@ -83,10 +85,10 @@ impl Scheduler {
         }
     }
 
-    /// Starts and kicks what is due.
+    /// Starts or wakes the destinations of all queues that are due.
     fn run(&mut self, ctx: &mut Context<Self>) {
         let now = monotonic();
-        // All of them are looked at, and there may be thousands.
+        // Rate-limited, because the check visits every destination and there may be thousands.
         if self.next_watch <= now {
             self.next_watch = now + WATCH_INTERVAL;
             self.watch();
@@ -106,7 +108,7 @@ impl Scheduler {
         }
         let full = !again.is_empty();
         if full {
-            // Perhaps somebody is gone.
+            // A failed send may mean that a destination has died, so check soon.
             self.next_watch = now;
         }
         let mut agenda = self.env.agenda.lock();
@@ -120,7 +122,8 @@ impl Scheduler {
         self.arm(next, full, ctx);
     }
 
-    /// Hands work to the queue's destination. What its mailbox has no room for comes back.
+    /// Hands work to the queue's destination, starting one if needed. Returns the work that did not
+    /// fit in its mailbox.
     fn give(&mut self, queue: &QueueName, mut rest: Rest, ctx: &Context<Self>) -> Result<(), Rest> {
         let Some(live) = self.live.get_mut(queue) else {
             self.start(queue, rest, ctx);
@@ -135,8 +138,8 @@ impl Scheduler {
         Ok(())
     }
 
-    /// Hands work that is due to a destination that is there already. False when it has to go by the
-    /// agenda.
+    /// Forwards due work directly to a running destination. Returns false if the work must go
+    /// through the due-time index instead.
     fn pass_on(&mut self, wake: &Wake, now: Timestamp) -> bool {
         let live = self.live.get_mut(&wake.queue).filter(|_| wake.due <= now);
         live.is_some_and(|live| live.kick(wake.group, wake.due, wake.arrivals.clone()))
@@ -153,12 +156,12 @@ impl Scheduler {
         self.live.insert(queue.clone(), Live { address, kicks: 0 });
     }
 
-    /// Finds destinations that are gone without a word: they panicked.
+    /// Finds destinations that have panicked and restarts their queues.
     fn watch(&mut self) {
         let gone = |(_, live): &(&QueueName, &Live)| !live.address.connected();
         let gone: Vec<_> = self.live.iter().filter(gone).map(|(q, _)| q.clone()).collect();
         for queue in &gone {
-            tracing::error!("{queue}: delivery failed unexpectedly and is started again");
+            tracing::error!("{queue}: delivery failed unexpectedly, restarting it");
             self.live.remove(queue);
         }
         self.hasten(gone);
@@ -178,12 +181,12 @@ impl Scheduler {
         }));
     }
 
-    /// Lets all destinations hear of a change.
+    /// Sends `Refresh` to all destinations.
     fn refresh(&mut self) {
         self.must_refresh = !self.tell_all(|| Refresh);
     }
 
-    /// False when some mailbox was full.
+    /// Sends a message to every destination. Returns false if any mailbox was full.
     fn tell_all<M>(&self, message: impl Fn() -> M) -> bool
     where
         M: Message<Result = ()> + Send + 'static,
@@ -192,7 +195,7 @@ impl Scheduler {
     {
         let told =
             |live: &Live| live.address.try_send(message()).is_ok() || !live.address.connected();
-        // Every one is told, whatever happened with the one before.
+        // Use `count`, which does not short-circuit, so that every destination is tried.
         self.live.values().filter(|live| !told(live)).count() == 0
     }
 }
@@ -202,7 +205,7 @@ impl Actor for Scheduler {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(256);
-        // After an earlier scheduler: what it had given away is looked at again.
+        // After a restart, recheck the queues that the previous scheduler had checked out.
         let taken = self.env.agenda.lock().taken();
         self.hasten(taken);
         self.run(ctx);
@@ -263,10 +266,11 @@ impl Handler<Restrained> for Scheduler {
     fn handle(&mut self, Restrained(subjects): Restrained, ctx: &mut Self::Context) {
         let of_all = Among::new(subjects.iter());
         for (_, live) in self.live.iter().filter(|(queue, _)| of_all.has(queue)) {
-            // Who has a full mailbox is told with all others.
+            // If the mailbox is full, fall back to refreshing all destinations later.
             self.must_refresh |= live.address.try_send(Refresh).is_err();
         }
-        // A wait of back-off mode ends with it, and mail that goes on elsewhere does not wait.
+        // Retry queues that left back-off mode, since their delay ends with it, and queues whose
+        // mail is now rerouted.
         let of_modes = Among::new(subjects.iter().filter(|subject| subject.source.is_none()));
         let (config, now) = (self.env.config.load_full(), Timestamp::now());
         let is_free = |queue: &QueueName| {
@@ -284,7 +288,7 @@ impl Handler<Restrained> for Scheduler {
     }
 }
 
-/// The queues that some restraints are about.
+/// Matches the queues that a set of back-off changes applies to.
 struct Among<'a> {
     names: HashSet<&'a str>,
     patterns: Vec<QueuePattern>,
@@ -309,7 +313,7 @@ impl Handler<Hasten> for Scheduler {
 
     fn handle(&mut self, Hasten(queue): Hasten, ctx: &mut Self::Context) {
         match self.live.get(&queue) {
-            // A full mailbox means that the destination is anything but idle.
+            // A full mailbox can be ignored: the destination is then busy, not waiting.
             Some(live) => drop(live.address.try_send(TryNow)),
             None => self.hasten([queue]),
         }

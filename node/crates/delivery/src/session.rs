@@ -1,7 +1,8 @@
-//! A session: the task that owns one outbound connection, from name resolution to QUIT.
+//! A delivery session: the task that owns one outbound connection, from name resolution to QUIT.
 //!
-//! It takes batches from its destination one by one. Results go to the record while the next message
-//! is sent, and are there before many more end: after a crash few are in doubt.
+//! It receives batches from its destination one at a time. Results are committed while the next
+//! message is being sent, and only a few may be uncommitted at once, so that few deliveries are in
+//! doubt after a crash.
 
 mod agent;
 mod connect;
@@ -44,42 +45,43 @@ use crate::observe::trace::About;
 use crate::outcome::classify::{self, QueueFailure};
 use crate::tls::policy_lookup::Asker;
 
-/// Handshakes that take longer have failed.
+/// Timeout for a TLS handshake.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a session is started with.
+/// The parameters with which a session is started.
 pub(crate) struct Spec {
     pub(crate) env: Arc<Environment>,
     pub(crate) config: Arc<Config>,
-    /// As they were at its start.
+    /// The queue's settings at the start of the session.
     pub(crate) settings: Arc<DomainSettings>,
-    /// They are those of back-off mode.
+    /// Whether `settings` are the back-off settings.
     pub(crate) in_backoff: bool,
-    /// The queue is that of a rollup: each message goes to the exchangers of its own domain.
+    /// Whether the queue belongs to a rollup, in which case each message goes to the MX hosts of
+    /// its own domain.
     pub(crate) is_shared: bool,
     pub(crate) queue: QueueName,
-    /// Its number in the destination.
+    /// The session's number within its destination.
     pub(crate) number: u64,
     pub(crate) destination: Addr<Destination>,
-    /// Attempts to reach the queue's hosts that have failed since it could last be sent: it has waited
-    /// after each.
+    /// Consecutive failed attempts to reach the queue's hosts. The queue was deferred after each of
+    /// them.
     pub(crate) failures: u32,
-    /// Hosts that are not to be tried now, and what those said that would take nothing.
+    /// Hosts to skip for now, each with its refusal if it gave one.
     pub(crate) skipped: Vec<(SocketAddr, Option<Outcome>)>,
-    /// Limits on opening connections of the queue.
+    /// The queue's limits on the rate of new connections.
     pub(crate) connects: Vec<Bound>,
-    /// Those by which the destination has counted the first one.
+    /// The limits to which the destination has already charged the first connection.
     pub(crate) counted: Vec<Bound>,
-    /// Right to a connection.
+    /// The permit for the session's connection.
     pub(crate) permit: Permit,
-    /// Dropped when the session is over: tells the destination.
+    /// A liveness token. The destination sees from its drop that the session has ended.
     pub(crate) presence: Arc<()>,
-    /// Dropped when the session is over: tells the node.
+    /// Dropped when the session ends, so that shutdown can wait for all sessions.
     pub(crate) alive: mpsc::Sender<()>,
 }
 
 impl Spec {
-    /// For a message whose sender asks this of encryption.
+    /// The TLS policy lookup for a message with the given TLS requirement.
     fn asker(&self, require: RequireTls) -> Asker<'_> {
         Asker {
             env: &self.env,
@@ -91,13 +93,14 @@ impl Spec {
         }
     }
 
-    /// Did the queue go to back-off mode since the session began? Then the session ends after its
-    /// current message: fewer connections may be allowed now.
+    /// Whether the queue has entered back-off mode since the session started. The session then ends
+    /// after its current message, since fewer connections may be allowed.
     fn is_too_fast(&self) -> bool {
         !self.in_backoff && self.env.modes.is_backoff(&self.queue, &self.settings)
     }
 
-    /// Must the session end after its current message, because of what its queue may do?
+    /// Whether the session must end after its current message because its queue was paused or
+    /// entered back-off mode.
     fn is_restrained(&self) -> bool {
         self.is_too_fast() || self.is_paused()
     }
@@ -106,7 +109,7 @@ impl Spec {
         Held::new(&self.env.switches.borrow()).paused_by(&self.queue).is_some()
     }
 
-    /// The settings by which the queue goes now.
+    /// The queue's settings in its current mode.
     fn settings_now(&self) -> Arc<DomainSettings> {
         if self.env.modes.is_backoff(&self.queue, &self.settings) == self.in_backoff {
             return Arc::clone(&self.settings);
@@ -114,7 +117,7 @@ impl Spec {
         self.env.modes.in_force(&self.config, &self.queue, Timestamp::now()).settings
     }
 
-    /// Tells the destination, and does not wait until it has heard it.
+    /// Sends an event to the destination. Waits only if the destination's mailbox is full.
     async fn tell(&self, what: SessionEvent) {
         let message = FromSession { session: self.number, what };
         if let Err(SendError::Full(message)) = self.destination.try_send(message) {
@@ -122,13 +125,13 @@ impl Spec {
         }
     }
 
-    /// The last word: the destination hears it before the session is gone.
+    /// Sends the final event and waits until the destination has handled it.
     async fn tell_end(&self, end: SessionEnd) {
         self.told(FromSession { session: self.number, what: SessionEvent::Gone(end) }).await;
     }
 
     async fn told(&self, message: FromSession) {
-        // A destination that is gone needs to know nothing.
+        // If the destination has stopped, the event is not needed.
         let _gone = self.destination.send(message).await;
     }
 }
@@ -148,7 +151,7 @@ pub(crate) async fn run(spec: Spec, mut assignments: mpsc::Receiver<Batch>) {
         }
     };
     let by_domain = matches!(end, SessionEnd::Failed { by_domain: true, .. });
-    // What it has not begun is free for others before they look for it.
+    // Release the claims of unstarted batches before the destination re-reads them.
     drop(assignments);
     spec.tell_end(end).await;
     if by_domain {
@@ -169,7 +172,8 @@ async fn smtp(spec: &Spec, assignments: &mut mpsc::Receiver<Batch>) -> SessionEn
     let opened = tokio::select! {
         opened = hosts::open(spec, Purpose::QUEUE) => opened,
         () = spec.env.stopped() => return SessionEnd::Finished,
-        // Hosts that do not answer would keep the place for long.
+        // Stop connecting when preempted; unresponsive hosts would otherwise hold the slot for a
+        // long time.
         () = spec.permit.recalled() => return SessionEnd::Finished,
     };
     if !opened.as_ref().is_err_and(Unopened::is_by_domain) {
@@ -188,7 +192,8 @@ async fn smtp(spec: &Spec, assignments: &mut mpsc::Receiver<Batch>) -> SessionEn
     serve(spec, link, unreachable, None, assignments).await
 }
 
-/// Works over an open connection until its end, beginning with the message for which it was opened.
+/// Sends messages over an open connection until it ends, starting with `first`, the batch for which
+/// it was opened.
 async fn serve(
     spec: &Spec,
     link: Link,
@@ -209,7 +214,7 @@ async fn serve(
     end
 }
 
-/// What to do in an open session.
+/// The next action of an open session.
 enum Turn {
     Message(Given),
     Leave,
@@ -219,14 +224,15 @@ enum Turn {
 async fn work(spec: &Spec, link: Link, supply: Supply<'_>) -> SessionEnd {
     let mut recordings = Recordings::default();
     let end = converse(spec, link, supply, &mut recordings).await;
-    // The connection is gone already: its place may be needed.
+    // Wait for the commits only after the connection has closed, since its slot may be needed.
     if !recordings.all().await {
         tell_lost(spec).await;
     }
     end
 }
 
-/// A result could not be recorded: the message is still due, for somebody else perhaps.
+/// Reports that a result could not be committed. The message is still due, possibly on another
+/// node.
 async fn tell_lost(spec: &Spec) {
     spec.tell(SessionEvent::Ended { result: BatchEnd::Lost, last: true }).await;
 }
@@ -249,7 +255,7 @@ async fn converse<'a>(
                 if end != BatchEnd::Lost {
                     continue;
                 }
-                // What was handed over meanwhile is free for others before they look for it.
+                // Release the claims of prefetched batches before the destination re-reads them.
                 supply.close();
                 tell_lost(spec).await;
                 Turn::Leave
@@ -262,12 +268,13 @@ async fn converse<'a>(
                 link.driver.quit().await;
                 break SessionEnd::Finished;
             }
-            // The server ended a connection that it had no use for.
+            // The server closed the idle connection.
             Turn::Closed(failure) => break closed(spec, &link, &failure),
         };
         let Transferred { result, after } =
             transfer::transfer(spec, &mut link, given, &mut supply, recordings).await;
-        // Told at once with the host, so that the next connection does not go there.
+        // Report the batch and the unavailable host in one event, so that the next connection skips
+        // that host.
         if let After::HostUnavailable(failure) = after {
             link.leave().await;
             break host_unavailable(spec, &link, failure);
@@ -300,7 +307,7 @@ async fn converse<'a>(
 fn idle_event(event: Event) -> Turn {
     match event {
         Event::Failed(failure) => Turn::Closed(failure),
-        // The machine tells nothing else while it waits for a message.
+        // The SMTP client emits no other events while it is idle.
         Event::Hello
         | Event::TlsRefused(_)
         | Event::StartTls
@@ -312,8 +319,8 @@ fn idle_event(event: Event) -> Turn {
     }
 }
 
-/// A connection that ends before it was of any use is a failure of the host, unless there was no use for
-/// it.
+/// Classifies a connection that the server closed while idle. If it never carried a message, that
+/// is a failure of the host, unless the destination had nothing to send.
 fn closed(spec: &Spec, link: &Link, failure: &Failure) -> SessionEnd {
     match transfer::ordered(link) {
         Some(After::HostUnavailable(failure)) => return host_unavailable(spec, link, failure),

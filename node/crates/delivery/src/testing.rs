@@ -1,5 +1,4 @@
-//! Doubles for the tests of delivery: a queue in memory, a resolver with a table, and a small
-//! SMTP server.
+//! Fakes for delivery tests: an in-memory queue, a table-driven resolver and a small SMTP server.
 
 mod names;
 mod sink;
@@ -30,22 +29,22 @@ pub(crate) use self::sink::{Behaviour, Sink, Tls, accepting};
 pub(crate) const GROUP: GroupId = GroupId(2);
 pub(crate) const TERM: u64 = 3;
 
-/// What a test queue holds and was told.
+/// The messages in the fake queue and everything that delivery has reported to it.
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) messages: BTreeMap<Locator, (Stored, Bytes)>,
     pub(crate) reports: Vec<Report>,
     pub(crate) records: Vec<Record>,
-    /// Transactions at their final dot, and whether their results are known.
+    /// Transactions that reached their final dot and, once ended, whether their result is known.
     pub(crate) dots: Vec<(FinalDot, Option<bool>)>,
-    /// The most that were without a known result at a time.
+    /// The peak number of transactions that were in doubt at the same time.
     pub(crate) most_in_doubt: usize,
     wakes: Vec<Wake>,
     next: u64,
 }
 
 impl State {
-    /// Final and temporary results, in the order of their reports.
+    /// All committed outcomes, both final and temporary, in commit order.
     pub(crate) fn outcomes(&self) -> Vec<Outcome> {
         let results = self.reports.iter().flat_map(|report| &report.results);
         results.map(|result| result.outcome.clone()).collect()
@@ -55,7 +54,7 @@ impl State {
         self.outcomes().iter().filter(|outcome| outcome.class == class).count()
     }
 
-    /// Rows of all reports.
+    /// The accounting records of all committed results.
     pub(crate) fn rows(&self) -> Vec<Record> {
         let results = self.reports.iter().flat_map(|report| &report.results);
         let rows = results.filter_map(|result| result.record.as_ref());
@@ -69,27 +68,27 @@ pub(crate) struct FakeQueue {
     bell: Bell,
     woken: Bell,
     pub(crate) may_send: Mutex<bool>,
-    /// So many reports are refused, though nobody else leads.
+    /// The number of commits that will fail with `LostLeadership` although this node stays leader.
     pub(crate) refusals: Mutex<u32>,
-    /// The next reading panics.
+    /// Makes the next page read panic.
     pub(crate) panics: Mutex<bool>,
-    /// Pages that were read.
+    /// The number of pages read.
     pub(crate) reads: Mutex<u32>,
-    /// Messages that were loaded with their bytes.
+    /// The number of messages loaded together with their body.
     pub(crate) loads: Mutex<u32>,
-    /// How often the bytes of a message were loaded by themselves.
+    /// The number of times that a body was loaded separately.
     pub(crate) bodies_read: Mutex<u32>,
-    /// News of a message name its recipients.
+    /// Whether new-mail notifications include the recipients' rows.
     pub(crate) tells: Mutex<bool>,
-    /// Reports find the node stopping.
+    /// Makes commits fail as if the node were stopping.
     pub(crate) stops: Mutex<bool>,
-    /// Reports are refused as too large.
+    /// Makes commits fail as too large.
     pub(crate) too_large: Mutex<bool>,
-    /// Marks for attempts with an unknown result are on their way.
+    /// Simulates that marks for attempts with an unknown result are still being committed.
     pub(crate) marking: Mutex<bool>,
     /// Messages whose body cannot be read.
     pub(crate) faults: Mutex<BTreeMap<Locator, BodyFault>>,
-    /// Reports wait while this is true.
+    /// Commits block while this is true.
     pub(crate) holds: watch::Sender<bool>,
     pub(crate) switches: watch::Sender<Switches>,
 }
@@ -116,7 +115,7 @@ impl FakeQueue {
         })
     }
 
-    /// Queues a message that came `age_s` seconds ago.
+    /// Queues a message that was received `age_s` seconds ago.
     pub(crate) fn submit(&self, message: Message<'_>) -> Locator {
         let mut state = self.state.lock();
         let now = Timestamp::now();
@@ -138,20 +137,20 @@ impl FakeQueue {
         locator
     }
 
-    /// Lets a message wait until `due`, as a refusal for now does.
+    /// Reschedules a message to `due`, as a temporary failure would.
     pub(crate) fn put_off(&self, locator: Locator, due: Timestamp) {
         let mut state = self.state.lock();
         let (stored, _) = state.messages.get_mut(&locator).unwrap();
         stored.waiting.iter_mut().for_each(|waiting| waiting.due = due);
     }
 
-    /// Changes the open recipients of a message.
+    /// Applies `change` to each pending recipient of a message.
     pub(crate) fn change(&self, locator: Locator, change: impl FnMut(&mut Waiting)) {
         let mut state = self.state.lock();
         state.messages.get_mut(&locator).unwrap().0.waiting.iter_mut().for_each(change);
     }
 
-    /// Waits until the state is as wanted, and gives what `look` makes of it.
+    /// Waits until the closure returns `Some` for the state, and returns that value.
     pub(crate) async fn until<T>(&self, look: impl Fn(&State) -> Option<T>) -> T {
         let waiting = async {
             loop {
@@ -172,7 +171,7 @@ impl FakeQueue {
         }
     }
 
-    /// Waits until nothing is left.
+    /// Waits until the queue is empty.
     pub(crate) async fn until_empty(&self) {
         self.until(|state| state.messages.is_empty().then_some(())).await;
     }
@@ -245,7 +244,7 @@ impl Doubts for FakeQueue {
     fn end(&self, ticket: Ticket, known: bool) {
         let number = usize::try_from(ticket.0).unwrap() - 1;
         let before = self.state.lock().dots[number].1.replace(known);
-        assert_eq!(before, None, "a doubt ends twice");
+        assert_eq!(before, None, "an in-doubt transaction was ended twice");
         self.bell.notify_waiters();
     }
 
@@ -280,7 +279,7 @@ impl Work for FakeQueue {
         now: Timestamp,
         limit: usize,
     ) -> BoxFuture<'_, Vec<Due>> {
-        assert!(!std::mem::take(&mut *self.panics.lock()), "as a test wishes");
+        assert!(!std::mem::take(&mut *self.panics.lock()), "panic requested by the test");
         *self.reads.lock() += 1;
         let rows = self.rows(&queue).into_iter().filter(|row| row.at >= from && row.at <= now);
         std::future::ready(rows.take(limit).collect()).boxed()
@@ -361,7 +360,7 @@ impl Work for FakeQueue {
         drop(refusals);
         let mut holds = self.holds.subscribe();
         async move {
-            // Fails only without a sender, and that is this queue.
+            // Never fails: this queue owns the sender.
             drop(holds.wait_for(|holds| !holds).await);
             self.apply(report.clone());
             Ok(())
@@ -399,9 +398,9 @@ pub(crate) struct Message<'a> {
     pub(crate) vmta: &'a str,
     pub(crate) pool: Option<&'a str>,
     pub(crate) require_tls: RequireTls,
-    /// Its schedule; none for one that may always be sent.
+    /// The delivery schedule; empty if the message may be sent at any time.
     pub(crate) spans: &'a [Span],
-    /// Of its queue, where that is not the recipient's.
+    /// The domain of the message's queue, if it differs from the recipient's domain.
     pub(crate) queue_domain: Option<&'a str>,
 }
 

@@ -27,7 +27,7 @@ fn shared() -> Arc<dyn Shared> {
     Arc::new(limits::Alone::default())
 }
 
-/// Delivery over a queue in memory.
+/// A test harness: delivery running on an in-memory queue.
 pub(crate) struct Site {
     pub(crate) queue: Arc<FakeQueue>,
     pub(crate) delivery: Delivery,
@@ -42,7 +42,7 @@ fn configuration(text: &str) -> Config {
         .unwrap_or_else(|errors| panic!("{errors:#?}"))
 }
 
-/// A domain whose mail goes to `sink`.
+/// A `<domain>` section that routes mail to `sink`.
 pub(crate) fn domain(name: &str, sink: &Sink, rest: &str) -> String {
     let address = sink.address;
     let (ip, port) = (address.ip(), address.port());
@@ -90,7 +90,7 @@ impl Site {
         }
     }
 
-    /// Waits for a row of a failure of the whole queue.
+    /// Waits for a `tq` accounting record (a failure of the whole queue).
     pub(crate) async fn queue_row(&self) -> Record {
         self.queue.until(|state| state.records.first().cloned()).await
     }
@@ -101,7 +101,7 @@ pub(crate) fn to<'a>(recipients: &'a [&'a str]) -> Message<'a> {
 }
 
 #[actix_rt::test]
-async fn a_message_is_delivered_and_its_row_tells_how() {
+async fn a_message_is_delivered_and_gets_an_accounting_record() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&domain("x.example", &sink, ""));
     site.send(Message { body: "Subject: a row\r\n\r\n.dots\r\n", ..Message::default() }).await;
@@ -126,12 +126,12 @@ async fn a_message_is_delivered_and_its_row_tells_how() {
 }
 
 #[actix_rt::test]
-async fn every_final_dot_is_in_doubt_until_its_report_is_committed() {
+async fn a_transaction_is_in_doubt_from_its_final_dot_until_its_result_is_committed() {
     let rcpt = vec![("gone", "550 5.1.1 no such user")];
     let sink = Sink::start(Behaviour { rcpt, ..Behaviour::default() }).await;
     let site = Site::start(&domain("x.example", &sink, ""));
     site.send(to(&["a@x.example", "b@x.example"])).await;
-    // Refused before the final dot, nothing is in doubt.
+    // A message that is rejected before the final dot is never in doubt.
     site.queue.submit(to(&["gone@x.example"]));
     site.queue.until(|state| (state.outcomes().len() == 3).then_some(())).await;
     site.queue.look(|state| {
@@ -140,7 +140,7 @@ async fn every_final_dot_is_in_doubt_until_its_report_is_committed() {
         assert_eq!(*known, Some(true));
     });
 
-    // The server has it, and nobody will ever be told.
+    // The server accepts this message, but its result is never committed.
     *site.queue.stops.lock() = true;
     site.queue.submit(to(&["c@x.example"]));
     let known = |state: &testing::State| state.dots.get(1).and_then(|(_, known)| *known);
@@ -149,7 +149,7 @@ async fn every_final_dot_is_in_doubt_until_its_report_is_committed() {
 }
 
 #[actix_rt::test]
-async fn a_connection_goes_on_while_results_are_recorded_and_has_few_in_doubt() {
+async fn a_connection_keeps_sending_while_at_most_two_results_are_uncommitted() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&domain("x.example", &sink, " max-smtp-out 1"));
     site.queue.holds.send_replace(true);
@@ -159,7 +159,7 @@ async fn a_connection_goes_on_while_results_are_recorded_and_has_few_in_doubt() 
     let dots = |count| site.queue.until(move |state| (state.dots.len() == count).then_some(()));
     dots(2).await;
     let third = tokio::time::timeout(Duration::from_millis(100), dots(3));
-    assert!(third.await.is_err(), "two results are not on record yet");
+    assert!(third.await.is_err(), "the third message waits while two results are uncommitted");
     site.queue.holds.send_replace(false);
     site.queue.until_empty().await;
     assert_eq!((sink.messages().len(), sink.connections()), (5, 1));
@@ -178,7 +178,7 @@ async fn recipients_share_a_transaction_and_have_their_own_results() {
     assert_eq!(sink.messages().len(), 1);
     assert_eq!(sink.messages()[0].recipients, ["a@x.example", "b@x.example"]);
     let notices: Vec<_> = reports.iter().filter_map(|report| report.notice.clone()).collect();
-    assert_eq!(notices.len(), 1, "one notice for the one that bounced");
+    assert_eq!(notices.len(), 1, "one DSN for the bounced recipient");
     let envelope = &notices[0].envelope;
     assert_eq!(envelope.sender.to_string(), "");
     assert_eq!(envelope.recipients[0].address.to_string(), "sender@client.example");
@@ -192,7 +192,7 @@ async fn recipients_share_a_transaction_and_have_their_own_results() {
     assert_eq!(later.dsn_status, "4.2.2 (mailbox full)");
     let due = site.queue.look(|state| state.messages.values().next().unwrap().0.waiting[0].due);
     assert!(due > Timestamp::now() + Duration::from_secs(500), "retry-recipients-after");
-    // Whoever asks why the queue does not send hears of that time.
+    // The queue's status shows that retry time to operators.
     let queue: QueueName = "x.example".parse().unwrap();
     while site.delivery.activity()[&queue].next_due != Some(due) {
         tokio::task::yield_now().await;
@@ -205,7 +205,7 @@ async fn recipients_share_a_transaction_and_have_their_own_results() {
 }
 
 #[actix_rt::test]
-async fn an_operator_sees_what_a_server_says_to_the_address_of_the_virtual_mta() {
+async fn a_probe_connects_from_the_source_address_of_the_virtual_mta() {
     let sink = Sink::start(Behaviour::default()).await;
     let vmta = "<virtual-mta v>\n smtp-source-host 127.0.0.2 v.example\n</virtual-mta>\n";
     let site = Site::start(&format!("{vmta}{}", domain("x.example", &sink, "")));
@@ -224,7 +224,7 @@ async fn an_operator_sees_what_a_server_says_to_the_address_of_the_virtual_mta()
 }
 
 #[actix_rt::test]
-async fn recipients_whom_a_server_found_too_many_go_in_the_next_transaction() {
+async fn recipients_rejected_as_too_many_are_sent_in_the_next_transaction() {
     for answer in ["452 too many", "552 too many recipients", "550 5.5.3 too many recipients"] {
         let too_many = Some((2, answer));
         let sink = Sink::start(Behaviour { too_many, ..Behaviour::default() }).await;
@@ -235,7 +235,7 @@ async fn recipients_whom_a_server_found_too_many_go_in_the_next_transaction() {
         assert_eq!(sent, expected, "{answer}");
         site.queue.look(|state| assert_eq!(state.count(Class::Delivered), 3, "{answer}"));
     }
-    // Who is alone is not too many.
+    // A 552 for the first recipient is a real rejection, not "too many recipients".
     let rcpt = vec![("full", "552 mailbox full")];
     let sink = Sink::start(Behaviour { rcpt, ..Behaviour::default() }).await;
     let site = Site::start(&domain("x.example", &sink, ""));
@@ -244,7 +244,7 @@ async fn recipients_whom_a_server_found_too_many_go_in_the_next_transaction() {
 }
 
 #[actix_rt::test]
-async fn transactions_keep_to_the_limits_of_the_queue() {
+async fn transactions_respect_the_limits_of_the_queue() {
     let sink = Sink::start(Behaviour::default()).await;
     let rest = "max-smtp-out 1\n max-rcpt-per-transaction 2\n max-msg-per-connection 3";
     let site = Site::start(&domain("x.example", &sink, rest));
@@ -270,14 +270,14 @@ async fn many_messages_go_over_few_connections() {
         sink.messages().into_iter().flat_map(|message| message.recipients).collect();
     recipients.sort();
     recipients.dedup();
-    assert_eq!((recipients.len(), sink.messages().len()), (300, 300), "each once");
+    assert_eq!((recipients.len(), sink.messages().len()), (300, 300), "each message is delivered exactly once");
     assert!(site.delivery.counters().connections_top() <= 4);
     let followed = sink.messages().iter().filter(|message| message.is_followed).count();
-    assert!(followed > 100, "{followed} began behind another one");
+    assert!(followed > 100, "only {followed} messages were pipelined after the previous one");
 }
 
 #[actix_rt::test]
-async fn a_message_for_a_queue_at_work_is_sent_without_reading_the_queue() {
+async fn a_new_message_for_an_active_queue_is_sent_without_reading_the_queue() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&domain("x.example", &sink, ""));
     *site.queue.tells.lock() = true;
@@ -291,7 +291,7 @@ async fn a_message_for_a_queue_at_work_is_sent_without_reading_the_queue() {
 }
 
 #[actix_rt::test]
-async fn a_message_that_began_behind_the_last_one_of_a_connection_goes_over_another() {
+async fn a_pipelined_message_moves_to_a_new_connection_when_the_server_closes() {
     let sink = Sink::start(Behaviour { closes_after: 3, ..Behaviour::default() }).await;
     let site = Site::start(&domain("x.example", &sink, "max-smtp-out 1"));
     for n in 0..60 {
@@ -302,7 +302,7 @@ async fn a_message_that_began_behind_the_last_one_of_a_connection_goes_over_anot
     assert_eq!((sink.messages().len(), sink.connections() >= 20), (60, true));
     assert!(
         site.queue.look(|state| state.reports.len()) == 60,
-        "none of them counts an attempt more"
+        "no message should count an extra attempt"
     );
 }
 
@@ -320,7 +320,7 @@ async fn sink_with(tls: Tls) -> Sink {
 }
 
 #[actix_rt::test]
-async fn an_offered_encryption_is_used() {
+async fn starttls_is_used_when_offered() {
     let directory = tempfile::tempdir().unwrap();
     let sink = sink_with(Tls::Offered(acceptor(directory.path()))).await;
     let site = Site::start(&domain("x.example", &sink, "require-starttls yes"));
@@ -333,7 +333,7 @@ async fn an_offered_encryption_is_used() {
 }
 
 #[actix_rt::test]
-async fn opportunistic_encryption_ends_in_clear_in_the_same_attempt() {
+async fn opportunistic_tls_falls_back_to_plaintext_in_the_same_attempt() {
     for (tls, connections) in
         [(Tls::NotOffered, 1), (Tls::Refused, 1), (Tls::Garbage, 2), (Tls::Hangs, 2)]
     {
@@ -347,14 +347,15 @@ async fn opportunistic_encryption_ends_in_clear_in_the_same_attempt() {
             assert_eq!(state.rows()[0].dlv_tls_protocol, "");
         });
         site.until_idle("x.example").await;
-        // A host whose handshake failed is remembered.
+        // A host whose handshake failed is remembered, so the second message needs only one
+        // connection.
         site.send(Message::default()).await;
         assert_eq!((sink.messages().len(), sink.connections()), (2, connections + 1));
     }
 }
 
 #[actix_rt::test]
-async fn a_server_that_goes_down_in_a_handshake_is_not_one_whose_tls_is_broken() {
+async fn a_server_that_goes_down_during_the_handshake_is_not_listed_as_broken_tls() {
     let behaviour = Behaviour {
         first_greetings: &["220 sink.example ready"],
         greeting: "421 4.3.2 going down",
@@ -371,7 +372,7 @@ async fn a_server_that_goes_down_in_a_handshake_is_not_one_whose_tls_is_broken()
 }
 
 #[actix_rt::test]
-async fn a_server_with_broken_tls_that_wants_no_second_connection_gets_its_mail() {
+async fn a_server_with_broken_tls_that_refuses_an_immediate_reconnect_still_gets_mail() {
     const UP: &str = "220 sink.example ready";
     const BUSY: &str = "421 4.7.0 one connection a minute";
     let first_greetings = &[UP, BUSY, UP, BUSY, UP, BUSY, UP, BUSY];
@@ -379,11 +380,11 @@ async fn a_server_with_broken_tls_that_wants_no_second_connection_gets_its_mail(
     let sink = Sink::start(behaviour).await;
     let site = Site::start(&domain("x.example", &sink, "use-starttls yes\n retry-after 1s"));
     site.send(Message::default()).await;
-    assert_eq!(sink.connections(), 5, "the third attempt is in clear from the start");
+    assert_eq!(sink.connections(), 5, "the third attempt starts in plaintext");
 }
 
 #[actix_rt::test]
-async fn required_encryption_never_ends_in_clear() {
+async fn required_tls_never_falls_back_to_plaintext() {
     let cases = [
         (Tls::NotOffered, "4.7.4", "does not offer STARTTLS"),
         (Tls::Refused, "4.7.4", "refused STARTTLS and TLS is required: 454 4.7.0 not now"),
@@ -406,7 +407,7 @@ async fn required_encryption_never_ends_in_clear() {
 }
 
 #[actix_rt::test]
-async fn an_untrusted_certificate_defers_or_is_not_used() {
+async fn an_untrusted_certificate_causes_a_deferral_or_a_plaintext_fallback() {
     let directory = tempfile::tempdir().unwrap();
     let roots = directory.path().join("roots.pem");
     let key = rcgen::KeyPair::generate().unwrap();
@@ -424,14 +425,14 @@ async fn an_untrusted_certificate_defers_or_is_not_used() {
     assert!(!sink.messages()[0].encrypted);
 }
 
-/// A port where nobody listens.
+/// Returns a port on which nothing is listening.
 async fn closed_port() -> u16 {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     listener.local_addr().unwrap().port()
 }
 
 #[actix_rt::test]
-async fn a_domain_without_exchangers_that_does_not_answer_is_given_up_sooner() {
+async fn mail_for_an_unreachable_domain_without_mx_bounces_after_bounce_upon_no_mx() {
     let port = closed_port().await;
     let text = format!(
         "<domain d.example>\n bounce-upon-no-mx 30m\n default-smtp-port {port}\n</domain>\n"
@@ -454,8 +455,9 @@ async fn a_domain_without_exchangers_that_does_not_answer_is_given_up_sooner() {
 
 const PAGES: u32 = 40;
 
-/// Pages that are read of a long queue with young mail until each of four tries has failed. The oldest
-/// message of its partition has this age, and waits in another queue.
+/// Returns the cumulative number of pages read from a long queue of recent mail after each of four
+/// failed attempts. The partition's oldest message is `oldest_s` seconds old and is in another
+/// queue.
 async fn reads_of_a_blocked_queue(oldest_s: u64) -> Vec<u32> {
     let port = closed_port().await;
     let site = Site::start(&format!(
@@ -476,19 +478,19 @@ async fn reads_of_a_blocked_queue(oldest_s: u64) -> Vec<u32> {
 }
 
 #[actix_rt::test]
-async fn a_long_queue_that_cannot_be_reached_is_not_gone_through_at_each_retry() {
+async fn a_long_unreachable_queue_is_not_scanned_at_every_retry() {
     let reads = reads_of_a_blocked_queue(7200).await;
     assert!(reads[1] >= PAGES && reads[3] - reads[1] < PAGES, "{reads:?}");
 }
 
 #[actix_rt::test]
-async fn it_is_not_gone_through_at_all_while_its_partition_has_nothing_old() {
+async fn an_unreachable_queue_is_not_scanned_while_its_partition_has_no_old_message() {
     let reads = reads_of_a_blocked_queue(60).await;
     assert!(reads[3] < PAGES, "{reads:?}");
 }
 
 #[actix_rt::test]
-async fn a_queue_that_cannot_be_reached_waits_and_its_old_messages_bounce() {
+async fn an_unreachable_queue_is_deferred_and_its_expired_messages_bounce() {
     let port = closed_port().await;
     let text = format!(
         "<domain x.example>\n smtp-hosts [127.0.0.1]:{port}\n bounce-after 1h\n</domain>\n"
@@ -510,13 +512,13 @@ async fn a_queue_that_cannot_be_reached_waits_and_its_old_messages_bounce() {
     assert!(activity.last_error.unwrap().1.contains("connection refused"));
     assert_eq!(activity.connections, 0);
 
-    // An operator does not wait.
+    // An operator can force an immediate retry.
     site.delivery.wake(name);
     site.queue.until(|state| (state.records.len() == 2).then_some(())).await;
 }
 
 #[actix_rt::test]
-async fn all_hosts_are_tried_before_the_queue_waits() {
+async fn all_hosts_are_tried_before_the_queue_is_deferred() {
     let (port, sink) = (closed_port().await, Sink::start(Behaviour::default()).await);
     let angry = Behaviour { greeting: "450 4.3.2 not now", ..Behaviour::default() };
     let angry = Sink::start(angry).await;
@@ -530,13 +532,13 @@ async fn all_hosts_are_tried_before_the_queue_waits() {
     site.send(Message::default()).await;
     assert_eq!((sink.messages().len(), angry.connections()), (1, 1));
     site.queue.look(|state| assert!(state.records.is_empty()));
-    // The next connection does not begin with hosts that have just failed.
+    // The next connection skips the hosts that have just failed.
     site.send(Message::default()).await;
     assert_eq!(sink.messages().len(), 2);
 }
 
 #[actix_rt::test]
-async fn a_greeting_that_refuses_bounces_all_that_waits() {
+async fn a_5xx_greeting_bounces_all_queued_messages() {
     let behaviour = Behaviour { greeting: "554 5.7.1 go away", ..Behaviour::default() };
     let sink = Sink::start(behaviour).await;
     let site = Site::start(&domain("x.example", &sink, ""));
@@ -552,7 +554,7 @@ async fn a_greeting_that_refuses_bounces_all_that_waits() {
 }
 
 #[actix_rt::test]
-async fn domains_without_a_way_bounce_or_wait() {
+async fn mail_for_unroutable_domains_is_bounced_or_deferred() {
     let mut table = Table::default();
     let mx = |host: &str| Mx { preference: 0, host: host.to_owned() };
     table.mx.insert("null.example".to_owned(), Ok(vec![mx("")]));
@@ -594,7 +596,7 @@ async fn domains_without_a_way_bounce_or_wait() {
 }
 
 #[actix_rt::test]
-async fn a_virtual_mta_that_is_gone_bounces_its_mail_unless_it_may_be_new() {
+async fn mail_for_an_unknown_virtual_mta_bounces_after_a_grace_period() {
     let site = Site::start("");
     site.queue.submit(Message { vmta: "new", ..Message::default() });
     let row = site.queue_row().await;
@@ -630,7 +632,7 @@ async fn an_mx_is_found_and_an_address_of_the_virtual_mta_is_used() {
 }
 
 #[actix_rt::test]
-async fn source_addresses_take_turns_from_message_to_message() {
+async fn source_addresses_are_used_round_robin() {
     let sink = Sink::start(Behaviour::default()).await;
     let text = format!(
         "<virtual-mta v1>\n smtp-source-host 127.0.0.3 three.example\n\
@@ -646,7 +648,7 @@ async fn source_addresses_take_turns_from_message_to_message() {
 }
 
 #[actix_rt::test]
-async fn paused_queues_and_jobs_wait_for_the_operator() {
+async fn paused_queues_and_jobs_are_not_sent_until_resumed() {
     let sink = Sink::start(Behaviour::default()).await;
     let sections = [
         domain("x.example", &sink, ""),
@@ -673,7 +675,7 @@ async fn paused_queues_and_jobs_wait_for_the_operator() {
 }
 
 #[actix_rt::test]
-async fn an_operator_lets_mail_go_on_by_another_virtual_mta() {
+async fn an_operator_can_reroute_mail_to_another_virtual_mta() {
     let sink = Sink::start(Behaviour::default()).await;
     let vmta = |name: &str| {
         format!(
@@ -701,7 +703,7 @@ async fn an_operator_lets_mail_go_on_by_another_virtual_mta() {
 }
 
 #[actix_rt::test]
-async fn a_message_that_was_put_off_since_the_queue_was_read_is_not_sent() {
+async fn a_message_deferred_after_the_queue_was_read_is_not_sent() {
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let behaviour = Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() };
     let sink = Sink::start(behaviour).await;
@@ -721,7 +723,7 @@ async fn a_message_that_was_put_off_since_the_queue_was_read_is_not_sent() {
 }
 
 #[actix_rt::test]
-async fn nothing_is_sent_without_the_right_to_send() {
+async fn nothing_is_sent_while_the_node_may_not_send() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&domain("x.example", &sink, ""));
     *site.queue.may_send.lock() = false;
@@ -731,11 +733,11 @@ async fn nothing_is_sent_without_the_right_to_send() {
     }
     *site.queue.may_send.lock() = true;
     site.queue.until_empty().await;
-    assert_eq!(sink.messages().len(), 1, "the right came back and the message went once");
+    assert_eq!(sink.messages().len(), 1, "the message is sent once, after sending is allowed again");
 }
 
 #[actix_rt::test]
-async fn code_421_ends_the_connection_and_not_the_message() {
+async fn a_421_closes_the_connection_without_deferring_the_message() {
     let sink = Sink::start(Behaviour { closes_after: 2, ..Behaviour::default() }).await;
     let site = Site::start(&domain("x.example", &sink, "max-smtp-out 1"));
     for _ in 0..5 {
@@ -750,7 +752,7 @@ async fn code_421_ends_the_connection_and_not_the_message() {
 }
 
 #[actix_rt::test]
-async fn a_connection_that_ends_does_not_have_all_that_is_put_aside_looked_at_again() {
+async fn a_closed_connection_does_not_cause_paused_messages_to_be_reloaded() {
     let sink = Sink::start(Behaviour { closes_after: 2, ..Behaviour::default() }).await;
     let site = Site::start(&domain("x.example", &sink, "max-smtp-out 1"));
     let paused_jobs = vec!["spring".to_owned()];
@@ -764,11 +766,11 @@ async fn a_connection_that_ends_does_not_have_all_that_is_put_aside_looked_at_ag
     site.queue.until(|state| (state.count(Class::Delivered) == 60).then_some(())).await;
     assert!(sink.connections() >= 30);
     let loads = *site.queue.loads.lock();
-    assert!(loads < 1000, "{loads} for 160 messages");
+    assert!(loads < 1000, "{loads} loads for 160 messages");
 }
 
 #[actix_rt::test]
-async fn a_queue_comes_to_rest_in_which_a_large_job_is_paused() {
+async fn a_queue_with_a_large_paused_job_becomes_idle() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&domain("x.example", &sink, "max-smtp-out 1"));
     let paused_jobs = vec!["spring".to_owned()];
@@ -781,11 +783,11 @@ async fn a_queue_comes_to_rest_in_which_a_large_job_is_paused() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), resting).await.expect("it rests");
+    tokio::time::timeout(Duration::from_secs(20), resting).await.expect("the queue should become idle");
 }
 
 #[actix_rt::test]
-async fn a_421_that_means_an_unavailable_host_leads_to_the_next_one() {
+async fn a_421_fails_over_to_the_next_host_if_configured() {
     let busy = Sink::start(Behaviour { closes_after: 0, ..Behaviour::default() }).await;
     let sink = Sink::start(Behaviour::default()).await;
     let text = format!(
@@ -803,7 +805,7 @@ async fn a_421_that_means_an_unavailable_host_leads_to_the_next_one() {
 }
 
 #[actix_rt::test]
-async fn what_the_only_host_said_is_one_row_each_time() {
+async fn a_421_from_the_only_host_produces_one_tq_record_per_attempt() {
     let busy = Sink::start(Behaviour { closes_after: 0, ..Behaviour::default() }).await;
     let site = Site::start(&domain("x.example", &busy, "smtp-421-means-mx-unavailable yes"));
     site.queue.submit(Message::default());
@@ -823,7 +825,7 @@ async fn what_the_only_host_said_is_one_row_each_time() {
 }
 
 #[actix_rt::test]
-async fn a_message_that_bounces_in_the_end_says_what_the_last_host_did() {
+async fn an_expired_message_bounces_with_the_last_reply_of_the_host() {
     let busy = Sink::start(Behaviour { closes_after: 0, ..Behaviour::default() }).await;
     let rest = "smtp-421-means-mx-unavailable yes\n bounce-after 1h";
     let site = Site::start(&domain("x.example", &busy, rest));
@@ -835,7 +837,7 @@ async fn a_message_that_bounces_in_the_end_says_what_the_last_host_did() {
 }
 
 #[actix_rt::test]
-async fn a_stop_lets_the_current_message_end() {
+async fn stopping_lets_the_current_message_finish() {
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let behaviour = Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() };
     let sink = Sink::start(behaviour).await;
@@ -879,7 +881,7 @@ async fn a_trace_shows_the_next_connection_to_its_end() {
 }
 
 #[actix_rt::test]
-async fn who_asked_for_it_hears_of_a_delivery_that_nobody_else_reports() {
+async fn a_success_dsn_is_sent_when_the_next_hop_will_not_send_one() {
     let notify = Notify::On { success: true, failure: true, delay: false };
     let sink = Sink::start(Behaviour::default()).await;
     let discard = "<domain y.example>\n type discard\n</domain>\n";
@@ -908,7 +910,7 @@ async fn discarded_mail_is_accounted_as_configured() {
 }
 
 #[actix_rt::test]
-async fn mail_goes_into_files() {
+async fn type_file_writes_messages_to_files() {
     let directory = tempfile::tempdir().unwrap();
     let text = format!(
         "<domain x.example>\n type file\n file-format newfile-plain\n\
@@ -925,7 +927,7 @@ async fn mail_goes_into_files() {
 }
 
 #[actix_rt::test]
-async fn what_requires_tls_is_not_handed_to_who_would_not_know() {
+async fn a_requiretls_message_is_not_written_in_pickup_format() {
     let directory = tempfile::tempdir().unwrap();
     for (format, kind) in [("newfile-pickup", "b"), ("newfile-plain", "d")] {
         let text = format!(
@@ -940,7 +942,7 @@ async fn what_requires_tls_is_not_handed_to_who_would_not_know() {
     }
 }
 
-/// A domain whose mail is given to a shell script.
+/// A `<domain>` section that pipes mail to a shell script.
 fn piped(directory: &std::path::Path, script: &str, rest: &str) -> String {
     let path = directory.join("script");
     std::fs::write(&path, script).unwrap();
@@ -951,7 +953,7 @@ fn piped(directory: &std::path::Path, script: &str, rest: &str) -> String {
 }
 
 #[actix_rt::test]
-async fn mail_is_given_to_a_program_for_each_recipient() {
+async fn type_pipe_runs_the_command_once_per_recipient() {
     let directory = tempfile::tempdir().unwrap();
     let script = "cat > \"$0.$1\"; echo \"seen $1\"; [ $1 = alice ] || exit 67";
     let site = Site::start(&piped(directory.path(), script, ""));
@@ -970,7 +972,7 @@ async fn mail_is_given_to_a_program_for_each_recipient() {
     site.queue.look(|state| assert!(state.dots.iter().all(|(_, known)| *known == Some(true))));
 }
 
-/// Waits until a process is gone, or dead and not waited for.
+/// Waits until a process has exited or is a zombie.
 async fn until_gone(id: &str) {
     let runs = || {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", id.trim())).unwrap_or_default();
@@ -982,7 +984,7 @@ async fn until_gone(id: &str) {
 }
 
 #[actix_rt::test]
-async fn a_program_that_takes_too_long_goes_with_all_that_it_started() {
+async fn a_pipe_command_that_times_out_is_killed_with_its_children() {
     let directory = tempfile::tempdir().unwrap();
     let script = "sleep 1000 & echo $! > \"$0.id\"; wait";
     let limit = "smtp-data-termination-timeout 1s";
@@ -997,7 +999,7 @@ async fn a_program_that_takes_too_long_goes_with_all_that_it_started() {
 }
 
 #[actix_rt::test]
-async fn a_program_ends_when_another_node_leads() {
+async fn a_pipe_command_is_killed_when_the_node_loses_leadership() {
     let directory = tempfile::tempdir().unwrap();
     let script = "echo $$ > \"$0.new\"; mv \"$0.new\" \"$0.id\"; exec sleep 1000";
     let site = Site::start(&piped(directory.path(), script, ""));
@@ -1010,11 +1012,11 @@ async fn a_program_ends_when_another_node_leads() {
     };
     *site.queue.may_send.lock() = false;
     until_gone(&id).await;
-    site.queue.look(|state| assert!(state.reports.is_empty(), "nothing is known of it"));
+    site.queue.look(|state| assert!(state.reports.is_empty(), "no result should be committed"));
 }
 
 #[actix_rt::test]
-async fn a_type_that_lacks_its_setting_waits() {
+async fn a_delivery_type_with_a_missing_setting_defers_the_queue() {
     let other = "<domain y.example>\n http-delivery-url http://127.0.0.1:1/\n</domain>\n";
     let site = Site::start(&format!("{other}<domain x.example>\n type http-delivery\n</domain>\n"));
     site.queue.submit(Message::default());
@@ -1024,7 +1026,7 @@ async fn a_type_that_lacks_its_setting_waits() {
 }
 
 #[actix_rt::test]
-async fn a_changed_configuration_holds_for_the_next_message() {
+async fn a_changed_configuration_applies_to_the_next_message() {
     let (one, two) =
         (Sink::start(Behaviour::default()).await, Sink::start(Behaviour::default()).await);
     let site = Site::start(&domain("x.example", &one, ""));
@@ -1036,7 +1038,7 @@ async fn a_changed_configuration_holds_for_the_next_message() {
 }
 
 #[actix_rt::test]
-async fn a_connection_that_is_never_idle_goes_by_its_old_configuration_for_few_messages() {
+async fn a_busy_connection_sends_only_a_few_messages_under_the_old_configuration() {
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let behaviour = Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() };
     let (one, two) = (Sink::start(behaviour).await, Sink::start(Behaviour::default()).await);
@@ -1055,7 +1057,7 @@ async fn a_connection_that_is_never_idle_goes_by_its_old_configuration_for_few_m
 }
 
 #[actix_rt::test]
-async fn a_destination_that_fails_is_started_again() {
+async fn a_destination_that_panics_is_restarted() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&domain("x.example", &sink, ""));
     *site.queue.panics.lock() = true;
@@ -1065,7 +1067,7 @@ async fn a_destination_that_fails_is_started_again() {
 }
 
 #[actix_rt::test]
-async fn messages_keep_to_the_rate_of_the_queue() {
+async fn max_msg_rate_paces_messages() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&domain("x.example", &sink, "max-msg-rate 10/s"));
     let start = convoy_base::clock::monotonic();
@@ -1073,7 +1075,7 @@ async fn messages_keep_to_the_rate_of_the_queue() {
         site.queue.submit(Message::default());
     }
     site.queue.until_empty().await;
-    // Five intervals of a tenth of a second, but for what may be caught up.
+    // Five intervals of 100 ms, minus the slack that the rate limiter may catch up.
     let took = convoy_base::clock::monotonic() - start;
     assert!(took >= Duration::from_millis(350), "{took:?}");
     assert_eq!(sink.messages().len(), 6);
@@ -1098,13 +1100,13 @@ async fn an_idle_connection_is_kept_as_long_as_configured() {
 }
 
 #[actix_rt::test]
-async fn a_server_that_ends_an_idle_connection_does_not_keep_the_next_message_waiting() {
+async fn a_server_closing_an_idle_connection_does_not_delay_the_next_message() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&domain("x.example", &sink, "connection-idle-timeout 1m"));
     let paused_jobs = vec!["spring".to_owned()];
     site.queue.switches.send_replace(Switches { paused_jobs, ..Switches::default() });
     site.queue.submit(Message { job: Some("spring"), ..Message::default() });
-    // There is a connection, and no use for it: its message is put aside.
+    // Wait until the connection is open but unused, because its message belongs to a paused job.
     let env = &site.delivery.env;
     while sink.connections() == 0 || env.claims.len() > 0 {
         tokio::task::yield_now().await;
@@ -1119,7 +1121,7 @@ async fn a_server_that_ends_an_idle_connection_does_not_keep_the_next_message_wa
 }
 
 #[actix_rt::test]
-async fn a_result_that_cannot_be_recorded_at_once_is_not_sent_again() {
+async fn a_message_is_not_resent_when_committing_its_result_needs_retries() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&domain("x.example", &sink, ""));
     *site.queue.refusals.lock() = 2;
@@ -1129,7 +1131,7 @@ async fn a_result_that_cannot_be_recorded_at_once_is_not_sent_again() {
 }
 
 #[actix_rt::test]
-async fn each_source_address_keeps_to_its_own_limit() {
+async fn each_source_address_has_its_own_connection_limit() {
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let sink =
         Sink::start(Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() }).await;
@@ -1141,13 +1143,13 @@ async fn each_source_address_keeps_to_its_own_limit() {
     for _ in 0..8 {
         site.queue.submit(Message { vmta: "v", ..Message::default() });
     }
-    // Answers wait until all connections are there that may be; then they come one by one.
+    // Withhold replies until all permitted connections are open, then release them one at a time.
     let count = || sink.arrivals();
     for answered in 0..8 {
         while count() < (answered + 3).min(8) {
             sink.arrived.notified().await;
         }
-        assert!(count() <= answered + 3, "{} with {answered} answered", count());
+        assert!(count() <= answered + 3, "{} messages arrived with {answered} acknowledged", count());
         gate.add_permits(1);
     }
     site.queue.until_empty().await;
@@ -1157,7 +1159,7 @@ async fn each_source_address_keeps_to_its_own_limit() {
 }
 
 #[actix_rt::test]
-async fn a_rate_of_one_source_address_leaves_the_other_alone() {
+async fn a_rate_limit_on_one_source_address_does_not_slow_the_other() {
     let sink = Sink::start(Behaviour::default()).await;
     let two = "<virtual-mta v>\n smtp-source-host 127.0.0.2 two.example\n \
                smtp-source-host 127.0.0.3 three.example\n</virtual-mta>\n";
@@ -1172,7 +1174,7 @@ async fn a_rate_of_one_source_address_leaves_the_other_alone() {
 }
 
 #[actix_rt::test]
-async fn a_rate_outlives_the_queue_that_it_limits() {
+async fn a_rate_limit_persists_while_the_queue_is_empty() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&domain("x.example", &sink, "max-msg-rate 3/s"));
     let start = convoy_base::clock::monotonic();
@@ -1184,7 +1186,7 @@ async fn a_rate_outlives_the_queue_that_it_limits() {
 }
 
 #[actix_rt::test]
-async fn recipients_who_were_put_aside_bounce_without_a_connection() {
+async fn suppressed_and_malformed_recipients_bounce_without_a_connection() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&domain("x.example", &sink, ""));
     let aside = |queue| Message { queue_domain: Some(queue), ..Message::default() };
@@ -1197,7 +1199,7 @@ async fn recipients_who_were_put_aside_bounce_without_a_connection() {
     assert_eq!(said, [(RecordType::Bounce, suppressed), (RecordType::Bounce, malformed)]);
     assert_eq!(rows[0].queue, "x.example/{default}");
     site.queue.look(|state| {
-        assert!(state.reports.iter().all(|report| report.notice.is_some()), "the sender is told");
+        assert!(state.reports.iter().all(|report| report.notice.is_some()), "the sender gets a DSN");
     });
     assert!(sink.messages().is_empty());
 }
@@ -1207,7 +1209,7 @@ fn scheduled<'a>(spans: &'a [Span], queue_domain: Option<&'a str>) -> Message<'a
 }
 
 #[actix_rt::test]
-async fn a_message_is_sent_while_its_schedule_allows_it_and_at_no_other_time() {
+async fn a_message_is_sent_only_within_its_schedule() {
     const HOUR: Duration = Duration::from_secs(3600);
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&domain("x.example", &sink, ""));
@@ -1217,7 +1219,7 @@ async fn a_message_is_sent_while_its_schedule_allows_it_and_at_no_other_time() {
         [Span { from: now - HOUR, until: now + HOUR }],
         [Span { from: now + HOUR, until: now + HOUR * 2 }],
     ];
-    // It has waited, and goes on in its own queue.
+    // A message whose window has opened moves from the scheduled pseudo-queue to its own queue.
     site.send(scheduled(&present, Some("{scheduled}"))).await;
     assert_eq!(sink.messages().len(), 1);
     for queue in [None, Some("{scheduled}")] {
@@ -1237,7 +1239,7 @@ async fn a_message_is_sent_while_its_schedule_allows_it_and_at_no_other_time() {
 }
 
 #[actix_rt::test]
-async fn where_a_queue_cannot_be_reached_a_schedule_takes_the_place_of_an_age() {
+async fn in_an_unreachable_queue_the_end_of_a_schedule_replaces_bounce_after() {
     const HOUR: Duration = Duration::from_secs(3600);
     let port = closed_port().await;
     let text = format!(

@@ -1,4 +1,5 @@
-//! The mail that tells operators of a queue that its mode has changed, or one of its addresses.
+//! Composes the email that notifies operators when a queue changes mode or a source address is
+//! disabled or enabled.
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
@@ -10,11 +11,11 @@ use convoy_state::model::Submission;
 
 use crate::outcome::report::notice_envelope;
 
-/// Characters in a line of text (RFC 5322 2.1.1 allows 998 octets).
+/// Maximum characters per line of text (RFC 5322 2.1.1 allows 998 octets).
 const LINE_MAX: usize = 200;
 
-/// One mail for each address. An address without a domain is at this host; one that is none is
-/// passed over.
+/// Builds one email per address. An address without a domain gets this host's name; an invalid
+/// address is skipped.
 pub(super) fn mails(
     config: &Config,
     to: &[String],
@@ -47,7 +48,7 @@ fn compose(
     let host = &config.server.host_name;
     let default_from = format!("Mail Delivery System <MAILER-DAEMON@{host}>");
     let from = config.server.dsn_from.as_deref().unwrap_or(&default_from);
-    // What a server said may hold anything.
+    // The text quotes a remote server, so strip control characters.
     let clean: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
     let what = clean.split(':').next().unwrap_or_default();
     let what = what.split(" until ").next().unwrap_or_default();
@@ -70,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_operator_gets_a_mail_that_no_server_can_bend() {
+    fn each_operator_gets_an_email_that_is_safe_from_header_injection() {
         let config = Config::from_text("host-name mta.example\n").unwrap();
         let to = ["ops@example.com", "postmaster", "not an address@"].map(str::to_owned);
         let queue = "a.com/v".parse().unwrap();

@@ -1,8 +1,9 @@
-//! What this node has said about queues and the cluster does not show yet. Pure.
+//! Pending mode changes: those that this node has made and that are not yet in the cluster state.
+//! No I/O.
 //!
-//! A node goes by its own words at once; the log makes one order of the words of all nodes. Of what
-//! happens within a batch only the last word about a queue is proposed, and none when it says what
-//! is known already, so that a storm of replies makes few entries.
+//! A node applies its own changes immediately; the Raft log then orders the changes of all nodes.
+//! Within a batch only the last change to a queue is proposed, and none if it matches the known
+//! state, so that a flood of replies produces few log entries.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,23 +14,24 @@ use convoy_base::id::QueueName;
 use convoy_state::meta::model::Said;
 use convoy_state::meta::throttle::{Restraints, Subject, Word};
 
-/// Words that are remembered; more are not said.
+/// Maximum number of pending changes. Further changes are dropped.
 const WORDS_MAX: usize = 20_000;
-/// Words in one proposal.
+/// Maximum number of changes in one proposal.
 const BATCH: usize = 64;
-/// What was taken is shown here a moment later. It is not waited for any longer than this.
+/// How long to wait for a committed change to appear in this node's copy of the cluster state.
 const SHOWN_WITHIN: Duration = Duration::from_secs(5);
 
-/// How far a word has come.
+/// The replication progress of a pending change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// It goes with the next batch.
+    /// The change will be proposed in the next batch.
     Waiting,
-    /// It goes once the word before it is shown, or this time has passed.
+    /// The change waits until the previous one appears in the cluster state, or until this time.
     Behind(Timestamp),
-    /// It is on its way.
+    /// The proposal is in flight.
     Proposed,
-    /// The log has it, or another one in its place. It is to be shown soon.
+    /// The log has committed this change or a competing one, which should appear in the cluster
+    /// state soon.
     Decided(Timestamp),
 }
 
@@ -37,7 +39,7 @@ enum Step {
 struct Own {
     queue: QueueName,
     word: Word,
-    /// Index of the last word that was known when this one was said.
+    /// The log index of the latest change that was known when this one was made.
     after: u64,
     step: Step,
 }
@@ -48,7 +50,8 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// The last word about a queue.
+    /// The latest change for a queue or one of its source addresses. A pending change takes
+    /// precedence over the cluster state.
     pub(super) fn last_word<'a>(
         &'a self,
         shown: &'a Restraints,
@@ -84,17 +87,17 @@ impl Memory {
         self.own.insert(subject, Own { queue: queue.clone(), word, after, step });
     }
 
-    /// Is there a word about a source address?
+    /// Whether any pending change concerns a source address.
     pub(super) fn names_sources(&self) -> bool {
         self.own.keys().next_back().is_some_and(|subject| subject.source.is_some())
     }
 
-    /// Is there something to propose?
+    /// Whether any change is ready to be proposed.
     pub(super) fn is_waiting(&self) -> bool {
         self.own.values().any(|own| own.step == Step::Waiting)
     }
 
-    /// The next words to propose.
+    /// Returns the next batch of changes and marks them as proposed.
     pub(super) fn batch(&mut self) -> Vec<Said> {
         let waiting = self.own.iter_mut().filter(|(_, own)| own.step == Step::Waiting);
         let said = waiting.take(BATCH).map(|(subject, own)| {
@@ -105,7 +108,7 @@ impl Memory {
         said.collect()
     }
 
-    /// The log has answered to a batch, or the batch was lost and goes again.
+    /// Records the result of a proposal. If it was not committed, its changes are proposed again.
     pub(super) fn answered(&mut self, batch: &[Said], decided: bool, now: Timestamp) {
         for said in batch {
             if let Some(own) = self.own.get_mut(&said.subject).filter(|o| o.step == Step::Proposed)
@@ -115,8 +118,8 @@ impl Memory {
         }
     }
 
-    /// Looks at what the cluster shows: what is said there takes the place of own words that were
-    /// said before it was known.
+    /// Reconciles with the cluster state. A replicated change supersedes pending changes that were
+    /// made before it was known.
     pub(super) fn look(&mut self, shown: &Restraints, now: Timestamp) {
         self.own.retain(|subject, own| {
             let last = shown.last_word(&own.queue, subject.source);
@@ -159,7 +162,7 @@ mod tests {
         Word { holds, since: Timestamp(at), end: End::Never, reason: String::new(), index: 0 }
     }
 
-    /// What the cluster shows after these words.
+    /// The cluster state after these changes have been applied.
     fn shown(words: &[(u64, bool)]) -> Restraints {
         let mut all = Restraints::default();
         for (index, holds) in words {
@@ -174,27 +177,27 @@ mod tests {
     }
 
     #[test]
-    fn a_word_counts_here_at_once_and_is_proposed_once() {
+    fn a_change_applies_locally_at_once_and_is_proposed_once() {
         let (mut memory, nothing) = (Memory::default(), shown(&[]));
         for at in 0..1000 {
             memory.say(&nothing, &queue(), None, word(at % 2 == 0, at));
         }
         assert_eq!(holds(&memory, &nothing), Some(false));
         let batch = memory.batch();
-        assert_eq!((batch.len(), batch[0].instead_of), (1, Some(0)), "the last word of a thousand");
+        assert_eq!((batch.len(), batch[0].instead_of), (1, Some(0)), "only the last of a thousand changes is proposed");
         assert!(memory.batch().is_empty() && !memory.is_waiting());
         memory.answered(&batch, false, Timestamp(0));
         let batch = memory.batch();
-        assert_eq!(batch.len(), 1, "it was lost");
+        assert_eq!(batch.len(), 1, "a failed batch is proposed again");
         memory.answered(&batch, true, Timestamp(0));
-        assert_eq!(holds(&memory, &nothing), Some(false), "it is not shown yet");
+        assert_eq!(holds(&memory, &nothing), Some(false), "the change applies before it appears in the cluster state");
         let known = shown(&[(7, false)]);
         memory.look(&known, Timestamp(1));
         assert!(memory.own.is_empty());
     }
 
     #[test]
-    fn what_others_say_first_counts() {
+    fn an_earlier_change_from_another_node_wins() {
         let (mut memory, nothing) = (Memory::default(), shown(&[]));
         memory.say(&nothing, &queue(), None, word(true, 1));
         let known = shown(&[(7, true), (8, false)]);
@@ -204,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_word_waits_until_the_first_one_is_shown() {
+    fn a_second_change_waits_until_the_first_is_in_the_cluster_state() {
         let (mut memory, nothing) = (Memory::default(), shown(&[]));
         memory.say(&nothing, &queue(), None, word(true, 1));
         let batch = memory.batch();
@@ -218,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_waited_for_in_vain() {
+    fn waiting_for_the_cluster_state_times_out() {
         let (mut memory, nothing) = (Memory::default(), shown(&[]));
         memory.say(&nothing, &queue(), None, word(true, 1));
         let batch = memory.batch();

@@ -1,7 +1,7 @@
-//! Listens for the patterns of a queue's `smtp-pattern-list` in all that a server answers.
+//! Reply matcher: checks every SMTP reply against the queue's `smtp-pattern-list`.
 //!
-//! What a reply says about the mode of the queue, or about the source address, is passed on at
-//! once. What it asks of the session stays here until the session comes to it.
+//! Actions that change the queue's mode or disable a source address are applied immediately. An
+//! action that affects the session is stored until the session checks for it.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,31 +17,32 @@ use super::Occasion;
 use crate::context::Environment;
 use crate::route::plan;
 
-/// Characters of a reply that a reason quotes.
+/// Maximum number of characters of a reply that are quoted in a reason.
 const QUOTED_MAX: usize = 200;
-/// A queue that loses a second source address within this time waits before it tries another one.
+/// If a second source address is disabled within this time, the queue is deferred before it tries
+/// another one.
 const LATELY: Duration = Duration::from_secs(3600);
 
-/// A reply by which the session has to go.
+/// A pattern action that the session must carry out, with the reply that triggered it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Order {
     pub(crate) course: Course,
     pub(crate) answer: Answer,
-    /// The list whose pattern it matched, and what else there is to say about it.
+    /// The name of the pattern list that matched, plus any further explanation.
     pub(crate) by: String,
 }
 
-/// Listens to one connection.
+/// Matches the replies of one connection.
 pub(crate) struct Ear {
     pub(crate) env: Arc<Environment>,
     pub(crate) settings: Arc<DomainSettings>,
     pub(crate) queue: QueueName,
     pub(crate) patterns: Arc<ReplyPatterns>,
-    /// The connection's own address.
+    /// The connection's source address.
     pub(crate) source: Option<IpAddr>,
     /// The server, as `name (address)`.
     pub(crate) mta: String,
-    /// The first one counts.
+    /// The first action that matched; later ones are ignored.
     pub(crate) order: Option<Order>,
 }
 
@@ -74,8 +75,9 @@ impl Ear {
         }
     }
 
-    /// Has the queue lost several source addresses lately, and others left? Then it may be its mail that
-    /// the server does not want, and to go on at once would cost it all of them.
+    /// Whether several source addresses were disabled recently while others remain. The server may
+    /// then be objecting to the mail itself, and continuing at once would get the remaining
+    /// addresses disabled too.
     fn must_spare(&self) -> bool {
         let config = self.env.config.load();
         let sources = plan::sources(&config, &self.queue.vmta).unwrap_or_default();

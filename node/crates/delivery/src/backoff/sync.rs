@@ -1,8 +1,8 @@
-//! Shares restraints on queues with the other nodes, and does what follows when one has changed:
-//! queues go by it, the log and the queue's events tell it, and operators get their mail.
+//! Replicates back-off state between nodes and reacts to changes: it notifies the affected queues,
+//! records the change in the log and the queue's events, and emails operators.
 //!
-//! Every node does the first two; the mail comes from the leader of the meta group alone, which
-//! also notes the end of restraints whose time is over.
+//! Every node does the first two. Only the leader of the meta group sends the email and records the
+//! expiry of back-off modes and disabled addresses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,16 +19,16 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 use super::{Modes, Occasion, notify, word};
 use crate::context::Environment;
 
-/// Between two proposals: a batch gathers meanwhile.
+/// Interval between proposals, during which the next batch accumulates.
 const BETWEEN: Duration = Duration::from_secs(1);
-/// A proposal that takes longer is made again.
+/// A proposal that takes longer than this is retried.
 const STEP: Duration = Duration::from_secs(10);
-/// After one that failed: there is no quorum, and nothing to gain by haste.
+/// Delay after a failed proposal. There is probably no quorum, so retrying sooner would not help.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
-/// Between looks for restraints whose time is over.
+/// How often to check for expired back-off modes and disabled addresses.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// Runs until the node stops.
+/// Synchronises back-off state with the cluster until the node stops.
 pub(crate) async fn follow(env: Arc<Environment>, meta: Arc<dyn Meta>, inbox: Arc<dyn Inbox>) {
     let modes = &env.modes;
     let mut cluster = meta.cluster();
@@ -68,12 +68,12 @@ pub(crate) async fn follow(env: Arc<Environment>, meta: Arc<dyn Meta>, inbox: Ar
     }
 }
 
-/// One node does what is to be done once.
+/// Whether this node leads the meta group, and so performs the tasks that must happen only once.
 fn leads(meta: &dyn Meta) -> bool {
     meta.leader(GroupId::META) == Some(meta.me())
 }
 
-/// Proposes one batch. False when it was lost.
+/// Proposes one batch of changes. Returns false if the proposal failed.
 async fn propose(modes: &Modes, meta: &dyn Meta) -> bool {
     let batch = modes.memory.lock().batch();
     if batch.is_empty() {
@@ -85,17 +85,19 @@ async fn propose(modes: &Modes, meta: &dyn Meta) -> bool {
     decided
 }
 
-/// Words that were not known before.
+/// The mode changes in the new cluster state that differ from those in `known`.
 fn news(known: &Restraints, shown: &Restraints) -> Vec<(Subject, Word)> {
     let is_new = |(subject, word): &(&Subject, &Word)| known.get(subject) != Some(*word);
     shown.all().filter(is_new).map(|(subject, word)| (subject.clone(), word.clone())).collect()
 }
 
-/// The one queue that a word is about, if it is about one, with its settings.
+/// The queue that a change applies to, with its settings, or `None` if the subject is a wildcard
+/// pattern.
 fn one_queue(config: &Config, subject: &Subject) -> Option<(QueueName, Arc<DomainSettings>)> {
     let (domain, vmta) =
         subject.queues.split_once('/').filter(|_| !subject.queues.contains('*'))?;
-    // Words are in lower case, and names of virtual MTAs are not.
+    // Subjects are stored in lower case, so recover the configured spelling of the virtual MTA's
+    // name.
     let known = config.vmtas.keys().find(|name| name.eq_ignore_ascii_case(vmta));
     let vmta = known.map_or(vmta, String::as_str).to_owned();
     let settings = config.queue(domain, &vmta);
@@ -123,14 +125,14 @@ async fn tell(env: &Environment, meta: &dyn Meta, inbox: &dyn Inbox, news: &[(Su
         if !to.is_empty() && leads(meta) {
             for mail in notify::mails(&config, to, &queue, &text, Timestamp::now()) {
                 if let Err(error) = inbox.submit(mail).await {
-                    tracing::warn!("{queue}: nobody was told by mail of \"{text}\": {error}");
+                    tracing::warn!("{queue}: cannot queue the notification email for \"{text}\": {error}");
                 }
             }
         }
     }
 }
 
-/// What has changed, and why.
+/// Describes a change and its reason in one line.
 fn sentence(subject: &Subject, word: &Word, after: Option<Duration>) -> String {
     let until = word.ends(after).filter(|_| word.holds);
     let until = until.map(|until| format!(" until {until}")).unwrap_or_default();
@@ -143,14 +145,14 @@ fn sentence(subject: &Subject, word: &Word, after: Option<Duration>) -> String {
     format!("{what}: {}", word.reason)
 }
 
-/// Says that restraints are over whose time is.
+/// Records the end of back-off modes and disabled addresses that have expired.
 fn end(env: &Environment, known: &Restraints, now: Timestamp) {
     let held = known.all().filter(|(_, word)| word.holds);
     let config = env.config.load_full();
     for (subject, last) in held {
         let Some((queue, settings)) = one_queue(&config, subject) else { continue };
         let after = settings.backoff.to_normal_after.filter(|_| subject.source.is_none());
-        // A later word about a pattern may have set it aside.
+        // A later change for a wildcard pattern may have superseded this one.
         let counts = known.last_word(&queue, subject.source) == Some(last);
         if !counts || last.holds_at(now, after) {
             continue;
@@ -170,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_one_sentence() {
+    fn a_change_is_described_in_one_line() {
         let word = |holds, end| Word {
             holds,
             since: Timestamp(0),
@@ -194,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_has_the_name_that_its_virtual_mta_has() {
+    fn a_subject_resolves_to_the_configured_spelling_of_its_virtual_mta() {
         let config = Config::from_text("<virtual-mta News>\n</virtual-mta>\n").unwrap();
         for (queues, name) in [
             ("a.com/news", Some("a.com/News")),

@@ -1,34 +1,34 @@
-//! When a queue changes its mode. Pure: one table from what happens to what is said about it.
+//! The transition table between normal and back-off mode, as a pure function.
 
 use convoy_base::clock::Timestamp;
 use convoy_config::model::smtp_patterns::{Lasting, ModeAction};
 use convoy_config::settings::Backoff;
 use convoy_state::meta::throttle::End;
 
-/// Something that may change the mode of a queue.
+/// An event that may change the mode of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Occasion {
-    /// A reply matched a pattern that asks for it.
+    /// A reply matched a pattern with a `mode` action.
     Reply(ModeAction),
     /// A message was delivered.
     Delivered,
-    /// None of its source addresses may be used any more.
+    /// All of the queue's source addresses are disabled.
     NoSource,
-    /// Its time in back-off mode is over.
+    /// The back-off period has expired.
     Time,
 }
 
 /// A change of mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Turn {
-    /// To back-off mode, until then.
+    /// Enter back-off mode until the given end.
     Backoff(End),
-    /// To normal mode.
+    /// Return to normal mode.
     Normal,
 }
 
-/// What follows for a queue; nothing when it stays as it is. Who is in back-off mode already does
-/// not begin anew, so that its end is not put off again and again.
+/// The mode change that an event causes, or `None` if the mode stays the same. A queue already in
+/// back-off mode does not restart it, so repeated replies cannot extend it indefinitely.
 pub(super) fn turn(
     in_backoff: bool,
     occasion: Occasion,
@@ -45,7 +45,7 @@ pub(super) fn turn(
     (in_backoff == (turn == Turn::Normal)).then_some(turn)
 }
 
-/// The end of what begins now.
+/// The end of a back-off period that starts at `now`.
 pub(super) fn end(lasting: Lasting, now: Timestamp) -> End {
     match lasting {
         Lasting::Configured => End::Configured,
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_queue_changes_its_mode_when_there_is_a_reason() {
+    fn each_trigger_causes_the_expected_transition() {
         const HOUR: ModeAction = ModeAction::Backoff(Lasting::For(Duration::from_secs(3600)));
         const PLAIN: ModeAction = ModeAction::Backoff(Lasting::Configured);
         let now = Timestamp(1000);
@@ -72,8 +72,8 @@ mod tests {
             upon_all_sources_disabled: true,
             ..Backoff::default()
         };
-        // What happens, then what follows in normal and in back-off mode, first for a queue whose
-        // settings ask for nothing, then for one whose settings do.
+        // Each case has the trigger, then the expected transitions from normal and from back-off
+        // mode: first with default settings, then with the optional transitions enabled.
         for (occasion, [plain, plain_back], [asked, asked_back]) in [
             (Occasion::Reply(PLAIN), [back(End::Configured), None], [back(End::Configured), None]),
             (

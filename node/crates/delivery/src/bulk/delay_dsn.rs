@@ -1,8 +1,8 @@
-//! Tells senders who asked for it (`NOTIFY=DELAY`) that their mail still waits, while its queue cannot be
-//! reached: nothing is tried for single messages then, so no result of an attempt would tell them.
+//! Delay DSNs (`NOTIFY=DELAY`) for a queue whose hosts are unreachable. Individual messages get no
+//! attempts in that state, so no attempt result would trigger the DSN.
 //!
-//! Recipients are found by the time since which they are due. Of a long queue only those are read whose
-//! wait has got longer by another `notify-of-delay-every` since the last failure.
+//! Recipients are located by their due time. In a long queue, only those are read whose waiting
+//! time has crossed another multiple of `notify-of-delay-every` since the previous failure.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,15 +22,15 @@ use crate::outcome::record::{Attempt, Path};
 use crate::outcome::{damaged_body, report};
 use crate::session::settle_results;
 
-/// Queues remembered. Of one that is forgotten, somebody may be told an interval later.
+/// Maximum number of queues tracked. For an untracked queue, a DSN may be sent one interval late.
 const QUEUES_MAX: usize = 10_000;
 
-/// When queues that cannot be reached have failed last.
+/// The time of the last failure of each unreachable queue.
 #[derive(Debug, Default)]
 pub(crate) struct Failures(Mutex<HashMap<QueueName, Timestamp>>);
 
 impl Failures {
-    /// Notes a failure, and gives the one before it.
+    /// Records a failure and returns the time of the previous one.
     fn put(&self, queue: &QueueName, now: Timestamp) -> Option<Timestamp> {
         let mut queues = self.0.lock();
         if queues.len() >= QUEUES_MAX && !queues.contains_key(queue) {
@@ -39,26 +39,27 @@ impl Failures {
         queues.insert(queue.clone(), now)
     }
 
-    /// The queue was reached: from now on attempts tell of delays.
+    /// Removes a queue that is reachable again. From now on, individual attempts trigger the delay
+    /// DSNs.
     pub(crate) fn free(&self, queue: &QueueName) {
         self.0.lock().remove(queue);
     }
 }
 
-/// A queue that has failed.
+/// Sends the delay DSNs for one queue after a failure.
 pub(crate) struct Late {
     pub(crate) env: Arc<Environment>,
     pub(crate) config: Arc<Config>,
     pub(crate) settings: Arc<DomainSettings>,
     pub(crate) queue: QueueName,
-    /// Why it waits.
+    /// The reason why the queue is deferred.
     pub(crate) outcome: Outcome,
-    /// How long it waits now, which is about as long as it has waited.
+    /// The current retry interval, which approximates the time since the previous failure.
     pub(crate) wait: Duration,
 }
 
 impl Late {
-    /// Tells all whose time has come, in the partitions that this node leads.
+    /// Sends every delay DSN that is due, in the partitions that this node leads.
     pub(crate) async fn run(self, groups: Vec<GroupId>) {
         let Some(interval) = self.settings.notify_of_delay_every else { return };
         let now = Timestamp::now();
@@ -83,7 +84,7 @@ impl Late {
             let full = due.len() >= limit;
             let Some(last) = due.last().map(|row| row.at) else { return };
             let next = next_page(from, last, limit);
-            // A page that is read once more in full length is told then.
+            // Skip a page that will be read again with a larger limit; it is processed then.
             if !full || next.0 > from {
                 let whole = |row: &&Due| !full || row.at < next.0;
                 let rows: Vec<_> = due.iter().filter(whole).collect();
@@ -100,11 +101,11 @@ impl Late {
         }
     }
 
-    /// False when nothing can be recorded any more.
+    /// Sends the delay DSN for one message. Returns false if results can no longer be committed.
     async fn message(&self, term: u64, rows: &[&Due]) -> bool {
         let locator = rows[0].locator;
         let recipients = rows.iter().map(|row| row.recipient);
-        // Somebody else works on it.
+        // Skip a message that another task has claimed.
         let Some(claim) = self.env.claims.take(locator, recipients) else { return true };
         let Some(mut stored) = self.env.work.load(locator).await else { return true };
         let asks = |number: &u16| {
@@ -136,8 +137,8 @@ impl Late {
     }
 }
 
-/// The spans of time, both ends included, in which a recipient became due whose wait has got longer by
-/// another interval after `since` and up to `now`. Nobody is in two of them.
+/// The inclusive, non-overlapping ranges of due times for which the waiting time crossed a multiple
+/// of `interval` after `since` and up to `now`.
 fn spans(
     oldest: Timestamp,
     since: Timestamp,
@@ -157,10 +158,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_wait_is_told_once_per_interval() {
+    fn each_recipient_gets_one_delay_dsn_per_interval() {
         let hours = |n: u64| Timestamp(1_000_000_000 + n * 3_600_000);
         let interval = Duration::from_secs(4 * 3600);
-        // Attempts every hour; recipients who became due at different times.
+        // Simulate hourly attempts, for recipients that became due at different times.
         for due in [hours(0), Timestamp(hours(0).0 + 1), Timestamp(hours(1).0 - 1)] {
             let told = |hour: u64| {
                 let spans = spans(hours(0), hours(hour - 1), hours(hour), interval);
@@ -171,7 +172,7 @@ mod tests {
             assert_eq!(at, [first, first + 4, first + 8], "{due:?}");
             assert!((1..=13).all(|hour| told(hour) <= 1));
         }
-        // After a long pause everybody who is late is told, and nobody twice.
+        // After a long gap, a single range covers all delayed recipients, so none gets two DSNs.
         assert_eq!(spans(hours(0), hours(1), hours(9), interval), [(hours(0), hours(5))]);
         assert_eq!(spans(hours(0), hours(1), hours(2), interval), []);
     }

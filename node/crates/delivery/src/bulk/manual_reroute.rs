@@ -1,4 +1,4 @@
-//! Recipients whom an operator lets go on by other virtual MTAs.
+//! Manual reroute: moves queued recipients to other virtual MTAs at an operator's request.
 
 use std::collections::BTreeSet;
 
@@ -12,11 +12,11 @@ use super::scan::{moves, turn};
 use crate::context::Environment;
 use crate::session::settle;
 
-/// Messages that are worked on at the same time.
+/// How many messages are rerouted concurrently.
 const AT_ONCE: usize = 64;
 
-/// Moves these recipients to other virtual MTAs, which take turns. Gives how many moved: those that are
-/// being sent stay.
+/// Moves the given recipients to the virtual MTAs `to`, round-robin, and returns how many were
+/// moved. Recipients in flight are not moved.
 pub(crate) async fn reroute(
     env: &Environment,
     messages: Vec<(Locator, Vec<u16>)>,
@@ -46,7 +46,8 @@ async fn message(env: &Environment, locator: Locator, recipients: Vec<u16>, to: 
         let next = |waiting: &Waiting| {
             let vmta = others[turn(locator, waiting.recipient) % others.len()];
             let domain = config.queue_domain(&of(waiting).address.domain_key(), vmta);
-            // What a server said to the old one is no reason to wait; a schedule is.
+            // A retry delay earned by the old virtual MTA is dropped, but a delivery schedule still
+            // applies.
             let due = if stored.envelope.schedule.is_none() { now } else { waiting.due };
             (QueueName { domain, vmta: vmta.clone() }, due)
         };

@@ -1,10 +1,11 @@
-//! Messages of a queue whose source addresses exist on no node that is up, or whose proxies are
-//! down. Each is told so, once: a row, and a reason that every replica keeps. One that came by a
-//! pool goes on at once by another member of the pool that can send, and one in the queue of a cold
-//! virtual MTA by one that warms it up, unless it only waits for a proxy.
+//! Handles the messages of a queue with no usable source address, because its addresses are on no
+//! live node or its proxies are down. Each message gets one accounting record and a replicated
+//! deferral reason. Unless only a proxy is missing, a message submitted to a pool moves at once to
+//! another member that can send, and one in the queue of a cold virtual MTA moves to a virtual MTA
+//! that warms it up.
 //!
-//! A queue of a million messages is gone through once, and from then on only as far as more became
-//! due, until some address is back or the configuration changes.
+//! A long queue is scanned once. After that only newly due messages are scanned, until an address
+//! returns or the configuration changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,33 +30,35 @@ use crate::route::plan;
 use crate::session::settle_results;
 
 pub(crate) const PAGE_ROWS: usize = 512;
-/// Recipients that are due at one and the same moment are looked at together, up to so many.
+/// Maximum page size, reached only when many recipients have the same due time.
 const PAGE_ROWS_MAX: usize = 1 << 16;
-/// What is due at a time may be seen so much later: it has to be committed and applied.
+/// How long after its due time a row may become visible, since it must first be committed and
+/// applied.
 const LATE_MS: u64 = 30_000;
-/// New work is gathered for so long.
+/// Delay before a scan, so that it covers a burst of new mail.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Messages that are told at the same time.
+/// How many messages are processed concurrently.
 const AT_ONCE: usize = 16;
 
-/// Looks at what became due in queues that have no source address. Nothing is tried for it, as
-/// long as its queue waits.
+/// Schedules a scan of newly due mail in queues without a source address. Such mail gets no
+/// attempts while its queue is deferred.
 pub(crate) fn follow(env: &Arc<Environment>, wakes: &[Wake]) {
     for Wake { queue, .. } in wakes {
         if let Some(outcome) = env.stranded.expect(queue) {
-            // On failure the arbiter has stopped, and with it the node.
+            // Spawning fails only if the arbiter has stopped, which means that the node is
+            // stopping.
             env.arbiter().spawn(Strand::new(env, queue, outcome).soon());
         }
     }
 }
 
-/// What to do with a queue that has no source address.
+/// A scan of a queue that has no usable source address.
 pub(crate) struct Strand {
     env: Arc<Environment>,
     config: Arc<Config>,
     settings: Arc<DomainSettings>,
     queue: QueueName,
-    /// Why it waits.
+    /// The reason why the queue is deferred.
     outcome: Outcome,
 }
 
@@ -66,7 +69,7 @@ impl Strand {
         Self { env: Arc::clone(env), config, settings, queue: queue.clone(), outcome }
     }
 
-    /// Waits for more of the same, then goes through what is new.
+    /// Waits briefly for further mail, then scans the new messages.
     async fn soon(self) {
         tokio::time::sleep(PAUSE).await;
         let is_paused = Held::new(&self.env.switches.borrow()).paused_by(&self.queue).is_some();
@@ -80,14 +83,14 @@ impl Strand {
         plan::can_send(&self.config, vmta, self.env.egress.as_ref())
     }
 
-    /// Is there a proxy for the queue, and none that takes connections?
+    /// Whether the queue uses proxies and all of them are down.
     fn lacks_proxy(&self) -> bool {
         let sources = plan::sources(&self.config, &self.queue.vmta).unwrap_or_default();
         let is_down = |way| self.env.proxies.is_down(way);
         !sources.is_empty() && sources.iter().all(|s| s.way.as_ref().is_some_and(is_down))
     }
 
-    /// Goes through the queue in the partitions that this node leads.
+    /// Scans the queue in the partitions that this node leads.
     pub(crate) async fn run(self) {
         for (group, term) in self.env.work.led() {
             self.group(group, term).await;
@@ -109,7 +112,7 @@ impl Strand {
             if !full {
                 break;
             }
-            // An address is back: the queue is to be tried rather than told.
+            // An address is available again, so stop the scan and let the queue be retried.
             if changes.has_changed().unwrap_or(true) {
                 return;
             }
@@ -119,7 +122,7 @@ impl Strand {
         self.env.stranded.set_told(&self.queue, group, term, until);
     }
 
-    /// False when nothing can be recorded any more.
+    /// Processes one page of rows. Returns false if results can no longer be committed.
     async fn page(&self, term: u64, due: &[Due]) -> bool {
         let messages: Vec<(Locator, Vec<u16>)> = due
             .chunk_by(|a, b| a.locator == b.locator)
@@ -131,7 +134,7 @@ impl Strand {
     }
 
     async fn message(&self, term: u64, locator: Locator, recipients: Vec<u16>) -> bool {
-        // Somebody else works on it.
+        // Skip a message that another task has claimed.
         let Some(claim) = self.env.claims.take(locator, recipients) else { return true };
         let Some(mut stored) = self.env.work.load(locator).await else { return true };
         rewrite::readdress(&self.config, &self.queue.vmta, &mut stored.envelope);
@@ -140,7 +143,8 @@ impl Strand {
         if job.is_some_and(|job| held.is_job_paused(job)) {
             return true;
         }
-        // If the body is damaged, the rows lack their headers. A session deals with the damage.
+        // If the body is damaged, the accounting records lack their header fields. A session
+        // handles the damage later.
         let body = match needs_headers(&self.config) {
             true => self.env.work.body(locator).await.unwrap_or_default(),
             false => Bytes::new(),
@@ -159,7 +163,7 @@ impl Strand {
         settle_results(&self.env, term, Results::new(&attempt, pending)).await
     }
 
-    /// None for a recipient that knows already, and can go nowhere else.
+    /// The result for one recipient, or `None` if it already has this outcome and cannot be moved.
     fn result<'a>(&self, stored: &Stored, waiting: &'a Waiting) -> Option<Pending<'a>> {
         let moved_to = self.other_queue(stored, waiting.recipient);
         let outcome = match &moved_to {
@@ -175,7 +179,7 @@ impl Strand {
             recipient: waiting.recipient,
             record: None,
             outcome,
-            // It stays due: the queue is what waits.
+            // The recipient stays due; only the queue is deferred.
             next_due: waiting.due,
             counts_as_attempt: false,
             moved_to,
@@ -183,8 +187,8 @@ impl Strand {
         Some(Pending { result, row_for: Some(waiting), dsn: None })
     }
 
-    /// Where a recipient can go on that came by a pool, or waits for a cold virtual MTA. Those that can
-    /// send take turns.
+    /// The failover queue for a recipient that was submitted to a pool or waits for a cold virtual
+    /// MTA. The virtual MTAs that can send are used round-robin.
     fn other_queue(&self, stored: &Stored, recipient: u16) -> Option<QueueName> {
         let Envelope { vmta_pool, recipients, .. } = &stored.envelope;
         let others = match vmta_pool {
@@ -192,7 +196,7 @@ impl Strand {
             None => self.config.warmer_than(&self.queue.vmta),
         };
         if self.can_send(&self.queue.vmta) {
-            // It can send elsewhere, or again.
+            // The virtual MTA can send to other hosts, or has recovered.
             return None;
         }
         let able: Vec<&String> = others.into_iter().filter(|name| self.can_send(name)).collect();
@@ -203,8 +207,8 @@ impl Strand {
     }
 }
 
-/// Where the next page begins, and how long it is. Pages begin at a time: when all rows of one
-/// were due at the same time, a longer one is needed to get beyond it.
+/// The start and size of the next page. Pages start at a due time, so if all rows of a page have
+/// the same due time, a larger page is needed to get past it.
 pub(crate) fn next_page(from: Timestamp, last: Timestamp, limit: usize) -> (Timestamp, usize) {
     if last > from {
         return (last, PAGE_ROWS);
@@ -217,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_get_beyond_a_moment_at_which_many_are_due() {
+    fn paging_gets_past_many_rows_with_the_same_due_time() {
         let (one, two) = (Timestamp(1), Timestamp(2));
         assert_eq!(next_page(one, two, 512), (two, 512));
         assert_eq!(next_page(one, two, 4096), (two, 512));

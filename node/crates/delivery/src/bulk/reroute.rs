@@ -1,22 +1,22 @@
-//! `reroute-to-virtual-mta` and `backoff-reroute-to-virtual-mta`: by which other virtual MTAs the
-//! mail of a queue goes on. Pure.
+//! Resolves `reroute-to-virtual-mta` and `backoff-reroute-to-virtual-mta` to the virtual MTAs that
+//! finally receive a queue's mail. No I/O.
 
 use convoy_base::id::QueueName;
 use convoy_config::Config;
 
-/// Where the mail of a queue goes on.
+/// Where a queue's mail is rerouted to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// It stays.
+    /// The mail stays in its queue.
     Stays,
-    /// By these virtual MTAs, which take turns.
+    /// The mail moves to these virtual MTAs, round-robin.
     Leads(Vec<String>),
-    /// Each queue on the way sends it to another one that was passed already: it stays.
+    /// Every chain of reroutes leads back to a queue already visited, so the mail stays.
     Loops,
 }
 
-/// Follows the way from a queue. `next` names the virtual MTA or the pool to which a queue sends its
-/// mail on, none if it keeps it.
+/// Follows the chain of reroutes from `start`. `next` returns the virtual MTA or pool to which a
+/// queue reroutes, or `None` if the queue keeps its mail.
 pub(crate) fn way(
     config: &Config,
     start: &QueueName,
@@ -30,7 +30,8 @@ pub(crate) fn way(
             continue;
         };
         let members = config.pools.get(&name).map_or_else(|| vec![name], |p| p.members.clone());
-        // What is sent to itself is there, but others of its pool may be better off.
+        // A queue that reroutes to itself ends the chain, unless another member of the pool can
+        // take the mail.
         let is_there = members.contains(&here.vmta);
         let known = ends.len();
         for vmta in members {
@@ -62,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mail_goes_on_until_a_queue_keeps_it() {
+    fn reroutes_are_followed_until_a_queue_keeps_the_mail() {
         let config =
             "a b c d".split(' ').map(|name| format!("<virtual-mta {name}>\n</virtual-mta>\n"));
         let pools = [("pool", "a b"), ("heavy", "b b c")].map(|(name, members)| {
@@ -83,7 +84,8 @@ mod tests {
             ("a=b b=b", leads("b")),
             ("a=heavy", leads("b b c")),
             ("a=heavy b=d", leads("c d")),
-            // One of the pool that is not in back-off mode takes over; all of them stay.
+            // A pool member that is not in back-off mode takes over; if there is none, the mail
+            // stays.
             ("a=pool", leads("b")),
             ("a=pool b=pool", Way::Stays),
             ("a=c c=pool b=pool", leads("b")),

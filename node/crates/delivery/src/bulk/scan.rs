@@ -1,9 +1,9 @@
-//! Goes through a queue at once: bounces its messages when it cannot be reached, those that have
-//! waited too long or all of them, or moves them to other virtual MTAs.
+//! Queue sweep: scans a whole queue to bounce its expired messages (or all of them) when it is
+//! unreachable, or to move its messages to other queues.
 //!
-//! A queue of a million messages is not loaded to find the few old ones: messages of a partition
-//! are stored in the order in which they came, so behind a young one there is nothing old. And
-//! where the first message of the partition is young, the queue is not read on at all.
+//! Finding the few expired messages does not require loading a million others. A partition stores
+//! messages in order of arrival, so everything after an unexpired message is unexpired too. If the
+//! partition's first message has not expired, the scan stops at once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,56 +26,56 @@ use crate::outcome::results::Results;
 use crate::session::{settle, settle_results};
 
 const PAGE_ROWS: usize = 512;
-/// Messages that are worked on at the same time.
+/// How many messages are processed concurrently.
 const AT_ONCE: usize = 16;
-/// Each young recipient that was passed by puts the next look for old ones off by so much, which is some
-/// hundred times what passing it took. A queue costs no more then for being long.
+/// Each unexpired row that is skipped delays the next expiry sweep by this much, a few hundred
+/// times the cost of skipping it. That keeps the CPU share of a queue independent of its length.
 const PAUSE_PER_ROW: Duration = Duration::from_micros(250);
-/// The same for a message that had to be loaded to find it young.
+/// How much each unexpired message that had to be loaded delays the next expiry sweep.
 const PAUSE_PER_MESSAGE: Duration = Duration::from_millis(3);
 
-/// What to do with a queue.
+/// One sweep over a queue.
 pub(crate) struct Sweep {
     pub(crate) env: Arc<Environment>,
     pub(crate) config: Arc<Config>,
     pub(crate) settings: Arc<DomainSettings>,
     pub(crate) queue: QueueName,
     deed: Deed,
-    /// Also with what waits for a later time.
+    /// Whether messages that are not yet due are included.
     all: bool,
 }
 
 /// What to do with each message.
 enum Deed {
-    /// It bounces if it has this age.
+    /// Bounce the message if it is at least `after` old.
     Bounce { outcome: Outcome, after: Duration, path: Box<Path> },
-    /// It goes on by one of these virtual MTAs, which take turns.
+    /// Move the message to one of these virtual MTAs, round-robin.
     Move { to: Vec<String> },
-    /// It goes on in the queue of this rollup, by the same virtual MTA.
+    /// Move the message to this rollup's queue, keeping its virtual MTA.
     Join { rollup: String },
 }
 
-/// What came of a sweep.
+/// The result of a sweep.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Swept {
-    /// Messages that bounced or moved.
+    /// The number of messages bounced or moved.
     pub(crate) done: usize,
-    /// How long it is not worth looking for old ones again.
+    /// How long to wait before the next sweep for expired messages.
     pub(crate) pause: Duration,
 }
 
-/// What came of a message.
+/// What the sweep did with one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Done,
-    /// Too young. Its position in the log.
+    /// The message is too recent to bounce. Holds its position in the log.
     Young(u64),
-    /// In work, gone, or not recorded.
+    /// The message is in flight or gone, or its result could not be committed.
     Left,
 }
 
 impl Sweep {
-    /// The sweep that a failure calls for.
+    /// The sweep to run after a queue failure.
     pub(crate) fn after(
         failure: &QueueFailure,
         env: Arc<Environment>,
@@ -97,7 +97,7 @@ impl Sweep {
         Self { env, config, settings, queue, deed: Deed::Bounce { outcome, after, path }, all }
     }
 
-    /// Moves everything to these virtual MTAs.
+    /// A sweep that moves all messages to the given virtual MTAs.
     pub(crate) fn to(
         vmtas: Vec<String>,
         env: Arc<Environment>,
@@ -108,7 +108,7 @@ impl Sweep {
         Self { env, config, settings, queue, deed: Deed::Move { to: vmtas }, all: true }
     }
 
-    /// Moves everything into the queue of a rollup.
+    /// A sweep that moves all messages to a rollup's queue.
     pub(crate) fn joining(
         rollup: String,
         env: Arc<Environment>,
@@ -119,7 +119,7 @@ impl Sweep {
         Self { env, config, settings, queue, deed: Deed::Join { rollup }, all: true }
     }
 
-    /// Goes through the queue in the partitions that this node leads.
+    /// Sweeps the queue in the partitions that this node leads.
     pub(crate) async fn run(self, groups: Vec<GroupId>) -> Swept {
         let mut swept = Swept::default();
         for (group, term) in self.env.work.led() {
@@ -155,7 +155,7 @@ impl Sweep {
             if young_from < before && self.is_all_young(group).await {
                 return;
             }
-            // What was done is not there any more; what was not is passed by.
+            // Processed rows have left the queue. If none were processed, step past this due time.
             let stuck = of_page == 0 && last.at == from;
             from = if stuck { Timestamp(last.at.0 + 1) } else { last.at };
         }
@@ -200,7 +200,8 @@ impl Sweep {
             {
                 return Fate::Young(first.locator.index);
             }
-            // Its schedule takes the place of an age, and says nothing about those behind it.
+            // A scheduled message expires with its schedule, not by age, so it says nothing about
+            // the messages after it.
             Deed::Bounce { after, .. }
                 if !after.is_zero()
                     && stored.envelope.schedule.is_some()
@@ -222,7 +223,7 @@ impl Sweep {
             }
             Deed::Join { rollup } => {
                 let queue = || QueueName { domain: rollup.clone(), vmta: self.queue.vmta.clone() };
-                // Another queue is no reason to try it earlier.
+                // Moving to a rollup does not bring the retry time forward.
                 let next = |waiting: &Waiting| (queue(), waiting.due);
                 vec![moves(&self.queue, first.locator, open(), next)]
             }
@@ -243,7 +244,8 @@ impl Sweep {
             None if self.env.work.body_fault(stored.locator) == Some(BodyFault::Lost) => {
                 (Bytes::new(), true)
             }
-            // It is finished, or the next sweep finds its body repaired.
+            // The message has been finished, or its body is being repaired and the next sweep will
+            // handle it.
             None => return Fate::Left,
         };
         let (config, settings, now) = (&*self.config, &*self.settings, Timestamp::now());
@@ -257,7 +259,7 @@ impl Sweep {
         Fate::Done
     }
 
-    /// The queue by the virtual MTA whose turn it is.
+    /// The target queue for a recipient, chosen round-robin from the virtual MTAs `to`.
     fn other_queue(&self, to: &[String], stored: &Stored, waiting: &Waiting) -> QueueName {
         let vmta = &to[turn(stored.locator, waiting.recipient) % to.len()];
         let address = &stored.envelope.recipients[usize::from(waiting.recipient)].address;
@@ -266,12 +268,13 @@ impl Sweep {
     }
 }
 
-/// Has the message a schedule that is over?
+/// Whether the message has a schedule that has ended.
 fn is_over(stored: &Stored, now: Timestamp) -> bool {
     stored.envelope.schedule.as_ref().is_some_and(|schedule| schedule.end() <= now)
 }
 
-/// Lets recipients of a message go on in another queue, and says when they are due there.
+/// Builds a report that moves recipients of a message to other queues. `next` returns each one's
+/// new queue and due time.
 pub(crate) fn moves<'a>(
     from: &QueueName,
     message: Locator,
@@ -283,7 +286,7 @@ pub(crate) fn moves<'a>(
         let moved = || format!("moved from {from} to {queue}");
         RecipientResult {
             recipient: waiting.recipient,
-            // Nothing was tried, so what is known of it stays.
+            // No attempt was made, so keep the last outcome.
             outcome: waiting
                 .last
                 .clone()
@@ -297,7 +300,7 @@ pub(crate) fn moves<'a>(
     Report::of(message, recipients.into_iter().map(result).collect())
 }
 
-/// Spreads recipients evenly, and each always the same way.
+/// A deterministic round-robin index that spreads recipients evenly.
 pub(crate) fn turn(at: Locator, recipient: u16) -> usize {
     let turn = at.index.wrapping_add(u64::from(at.slot)).wrapping_add(u64::from(recipient));
     usize::try_from(turn % (1 << 31)).unwrap_or_default()

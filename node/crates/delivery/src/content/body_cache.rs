@@ -1,9 +1,9 @@
-//! Long messages that sessions have in memory.
+//! A shared, memory-bounded cache for the bodies of large messages in flight.
 //!
-//! A session holds its message until the result is on record, which takes minutes with some servers, and
-//! there may be thousands of sessions. So all that send the same message have the same bytes, and long
-//! messages together take no more than `max-bytes-in-delivery`. Room is given in the order in which it is
-//! asked for, and is free again when the last copy of the [`Bytes`] is gone.
+//! A session holds its message until the result is committed, which takes minutes with some
+//! servers, and there may be thousands of sessions. Sessions that send the same message therefore
+//! share one buffer, and all large messages together use at most `max-bytes-in-delivery`. Memory is
+//! granted in FIFO order and released when the last clone of the [`Bytes`] is dropped.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -14,14 +14,15 @@ use convoy_base::id::Locator;
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
-/// Messages up to this length need no room: the number of connections bounds them.
+/// Messages up to this size bypass the memory budget; the connection limit bounds their total size.
 pub(crate) const SHORT_BYTES: u64 = 128 << 10;
 
-/// The long messages of all sessions.
+/// The large message bodies held by all sessions.
 pub(crate) struct Bodies {
-    /// Kilobytes for all.
+    /// The total memory budget, with one permit per KiB.
     room: Arc<Semaphore>,
-    /// Half of them: one slow receiver leaves room for the others.
+    /// The budget of one domain: half of the total, so that one slow receiver cannot starve the
+    /// others.
     share_kib: u32,
     shares: InUse<String, Semaphore>,
     messages: InUse<Locator, OnceCell<Body>>,
@@ -29,7 +30,7 @@ pub(crate) struct Bodies {
 
 struct Body {
     bytes: Bytes,
-    /// Of its domain's share, and of the whole.
+    /// Permits from the domain's budget and from the total budget.
     _room: [OwnedSemaphorePermit; 2],
 }
 
@@ -44,7 +45,8 @@ impl Bodies {
         }
     }
 
-    /// The bytes of a message if another session has them, or if they are `at_hand` and there is room.
+    /// Returns the body without waiting, if another session has it cached, or if the caller
+    /// supplies it and the budget allows.
     pub(crate) fn at_once(
         &self,
         locator: Locator,
@@ -57,14 +59,15 @@ impl Bodies {
             let kib = self.kib(bytes.len() as u64);
             let share = self.share(domain).try_acquire_many_owned(kib).ok()?;
             let room = Arc::clone(&self.room).try_acquire_many_owned(kib).ok()?;
-            // Somebody else may be about to read them.
+            // This fails if another session has already started to load the body.
             message.set(Body { bytes, _room: [share, room] }).ok()?;
         }
         Some(Bytes::from_owner(Lent(message)))
     }
 
-    /// Waits for room, and then has the bytes `read`, unless another session has done so. None when `read`
-    /// finds none. Who waits must hold no others, or go on with them meanwhile.
+    /// Waits for memory and then loads the body with `read`, unless another session has loaded it.
+    /// Returns `None` if `read` does. To avoid deadlock, a waiting caller must hold no other
+    /// bodies, or must keep making progress on them.
     pub(crate) async fn in_turn(
         &self,
         locator: Locator,
@@ -83,7 +86,8 @@ impl Bodies {
         Some(Bytes::from_owner(Lent(message)))
     }
 
-    /// A message that is longer than a share takes the whole of it, and is sent all the same.
+    /// The permits that a message needs. A message larger than a domain's budget takes the whole
+    /// budget, so that it can still be sent.
     fn kib(&self, size_bytes: u64) -> u32 {
         u32::try_from(size_bytes.div_ceil(1 << 10)).unwrap_or(u32::MAX).min(self.share_kib)
     }
@@ -93,16 +97,16 @@ impl Bodies {
     }
 }
 
-/// A message that has its bytes.
+/// A reference to a cached body that has been loaded.
 struct Lent(Arc<OnceCell<Body>>);
 
 impl AsRef<[u8]> for Lent {
     fn as_ref(&self) -> &[u8] {
-        &self.0.get().expect("it is lent when it has been filled").bytes
+        &self.0.get().expect("a body is only handed out after it has been loaded").bytes
     }
 }
 
-/// Values by their keys, for as long as somebody has them.
+/// A map whose entries live only as long as a caller holds a reference to the value.
 struct InUse<K, V>(Mutex<HashMap<K, Weak<V>>>);
 
 impl<K, V> Default for InUse<K, V> {
@@ -117,7 +121,7 @@ impl<K: Eq + Hash, V> InUse<K, V> {
         if let Some(value) = all.get(&key).and_then(Weak::upgrade) {
             return value;
         }
-        // Instead of growing.
+        // Purge dead entries before the map would grow.
         if all.len() == all.capacity() {
             all.retain(|_, value| value.strong_count() > 0);
         }

@@ -1,9 +1,9 @@
-//! DKIM signatures of messages on their way out.
+//! DKIM signing of outbound messages.
 //!
-//! A message is signed for each attempt: keys, times and settings are those of the moment. Its body
-//! is read once for all its recipients and attempts, as long as the hash is remembered. Signing with
-//! an RSA key of 2048 bits takes half a millisecond, no more than the rest of a transaction, so that
-//! it is done where the session runs; what takes longer goes to a thread that keeps nobody waiting.
+//! A message is signed for each attempt, with the keys, time and settings of that moment. Its body
+//! hash is cached, so the body is normally hashed once for all recipients and attempts. A 2048-bit
+//! RSA signature takes half a millisecond, no more than the rest of a transaction, so it is
+//! computed on the session's thread; slower work moves to a blocking thread.
 
 mod choice;
 mod hashes;
@@ -27,37 +27,37 @@ use self::choice::{Choice, Chooser};
 use self::hashes::Hashes;
 use super::rewrite::Section;
 
-/// Bytes of a body that are hashed in the time of a usual signature.
+/// Bodies up to this size are hashed inline, which takes about as long as a typical signature.
 const QUICK_BYTES: usize = 256 * 1024;
-/// Bits of a key that signs quickly.
+/// Keys up to this size are fast enough to sign with inline.
 const QUICK_BITS: usize = 2048;
-/// Reasons that are remembered so that each is logged once.
+/// Maximum number of failure reasons remembered so that each is logged only once.
 const SAID_MAX: usize = 1_000;
-/// What TLS reports are known by (RFC 8460 5.3).
+/// The header field that identifies a TLS report (RFC 8460 5.3).
 const REPORT_FIELD: &str = "tls-report-domain";
 
-/// Why a signature that was asked for is not made. The message goes without.
+/// Why a requested signature could not be made. The message is sent without it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 enum Unsigned {
     #[error("neither Sender nor From has an address with a domain")]
     NoAuthor,
     #[error("no domain-key fits {0}")]
     NoKey(String),
-    #[error("x-dkim-key of a message cannot be used: {0}")]
+    #[error("cannot use the message's x-dkim-key: {0}")]
     BadKey(String),
     #[error(transparent)]
     Unsignable(#[from] Unsignable),
 }
 
-/// A message that is about to be sent.
+/// A message to be signed, with the settings that apply to it.
 pub(crate) struct Letter<'a> {
     pub(crate) config: &'a Config,
-    /// Those of its queue.
+    /// The settings of the message's queue.
     pub(crate) settings: &'a DomainSettings,
     pub(crate) vmta: &'a str,
     pub(crate) stored: &'a Stored,
     pub(crate) message: &'a Bytes,
-    /// The header section that it is sent with, if that is another one.
+    /// The rewritten header section, if it differs from the stored one.
     pub(crate) section: Option<&'a Section>,
     pub(crate) now: Timestamp,
 }
@@ -65,13 +65,13 @@ pub(crate) struct Letter<'a> {
 /// The signatures of a message.
 #[derive(Debug, Default)]
 pub(crate) struct Signatures {
-    /// The fields, to go before all others; empty when there is none.
+    /// The `DKIM-Signature` fields to prepend to the message; empty if there are none.
     pub(crate) fields: String,
-    /// For the dialogue: a line for each signature, made or not.
+    /// One line for the SMTP transcript per requested signature, whether or not it was made.
     pub(crate) lines: Vec<String>,
 }
 
-/// Signs messages, and remembers what was found out about them.
+/// Signs messages, caching their body hashes.
 #[derive(Debug, Default)]
 pub(crate) struct Signer {
     hashes: Mutex<Hashes>,
@@ -81,36 +81,38 @@ pub(crate) struct Signer {
 }
 
 impl Signer {
-    /// Signatures made, and those that were asked for and not made.
+    /// The number of signatures made, and the number that were requested but could not be made.
     pub(crate) fn counts(&self) -> (u64, u64) {
         (self.made.load(Ordering::Relaxed), self.missing.load(Ordering::Relaxed))
     }
 
-    /// With a new configuration, what is wrong is worth saying again.
+    /// Allows each failure reason to be logged again after a configuration reload.
     pub(crate) fn config_changed(&self) {
         self.said.lock().clear();
     }
 
-    /// Makes the signatures that the settings ask for.
+    /// Makes the signatures that the settings require.
     pub(crate) async fn sign(&self, letter: &Letter<'_>) -> Signatures {
         let mut signatures = Signatures::default();
         let asked = &letter.settings.signatures;
         let envelope = &letter.stored.envelope;
-        // Most mail of a node that signs nothing is not looked at.
+        // Fast path: without signing configured, only locally generated mail needs to be parsed.
         if envelope.origin != Origin::Internal && asked.iter().all(|s| s.sign == Sign::Never) {
             return signatures;
         }
         let stored = Headers::parse(letter.message);
         let is_report = envelope.origin == Origin::Internal && stored.count(REPORT_FIELD) > 0;
-        // What is no whole header section is not signed, and what is left of it is not, either.
+        // A message with a malformed header section is not signed, even if the rewritten section
+        // parses.
         let sent = letter.section.filter(|_| stored.is_complete());
         let sent = sent.map(|section| Headers::parse(&section.text));
         let headers = sent.as_ref().unwrap_or(&stored);
         let mut chooser = Chooser::new(letter, headers);
         for (n, settings) in asked.iter().enumerate() {
-            // Reports without a signature are not read (RFC 8460 3).
+            // Always sign TLS reports, because receivers ignore unsigned ones (RFC 8460 3).
             let is_needed = is_report && n == 0;
-            // Fields that say so may be among those that are not sent.
+            // Check the stored headers, since the field that requests a signature may have been
+            // removed for sending.
             if !is_needed && !is_wanted(settings, envelope, &stored) {
                 continue;
             }
@@ -130,7 +132,7 @@ impl Signer {
         signatures
     }
 
-    /// The field, and what to say of it.
+    /// Makes one signature. Returns its header field and its transcript line.
     async fn signature(
         &self,
         letter: &Letter<'_>,
@@ -151,7 +153,7 @@ impl Signer {
             query_method: choice.query_method.as_deref(),
             at: settings.add_timestamp.then_some(letter.now),
             expires_at: settings.expire_after.map(|time| letter.now + time),
-            // Never in reports (RFC 8460 3).
+            // TLS reports must not use the `l=` tag (RFC 8460 3).
             limits_body: settings.add_body_limit && !is_report,
             further_fields: &settings.headers,
             closed_fields: &settings.closed_headers,
@@ -182,7 +184,7 @@ impl Signer {
         Ok(hash)
     }
 
-    /// Counts a signature that is not made, and logs each reason once.
+    /// Counts a signature that could not be made, and logs each distinct reason once.
     fn missed(&self, reason: &Unsigned) -> String {
         self.missing.fetch_add(1, Ordering::Relaxed);
         let text = reason.to_string();
@@ -202,7 +204,7 @@ fn is_wanted(settings: &SignatureSettings, envelope: &Envelope, headers: &Header
     }
 }
 
-/// Does the arithmetic where it keeps nobody waiting.
+/// Computes the signature, on a blocking thread if the key is large.
 async fn finish(draft: Draft, key: &Arc<Key>) -> Result<String, Unsignable> {
     if key.bits() <= QUICK_BITS {
         return draft.sign(key);

@@ -1,6 +1,6 @@
-//! What of a message is other on its way out than in the queue: the sender and the author that its
-//! virtual MTA gives it, the name of that, the header lines that it adds, the date, and the fields that
-//! the domain it goes to is not to see.
+//! Rewrites a message at delivery time: applies the virtual MTA's envelope sender and `From`
+//! rewrites, adds `X-Virtual-MTA`, `Date` and configured header fields, and removes the fields that
+//! the recipient domain must not see.
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
@@ -9,37 +9,37 @@ use convoy_message::address::ReversePath;
 use convoy_message::headers::Headers;
 use convoy_message::{Envelope, Origin, from_field, received};
 
-/// The field with the name of the virtual MTA (`add-x-virtual-mta-header`).
+/// The header field that names the virtual MTA (`add-x-virtual-mta-header`).
 const VMTA_FIELD: &str = "X-Virtual-MTA";
 const DATE_FIELD: &str = "Date";
-/// Fields that tell the way of a message so far. They stay together, on top.
+/// Trace header fields, which record the message's route so far. They stay together at the top.
 const TRACE_FIELDS: [&str; 4] =
     ["Received", "Return-Path", "Authentication-Results", "Received-SPF"];
 
-/// A header section in the place of the stored one.
+/// A header section that is sent instead of the stored one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Section {
-    /// Whole lines, with the blank one if the message has one.
+    /// Complete lines, including the blank separator line if the message has one.
     pub(crate) text: Bytes,
-    /// Where in the stored message the rest begins.
+    /// The offset in the stored message at which the body starts.
     pub(crate) rest: usize,
 }
 
-/// Gives a message the sender that the virtual MTA wants it to have. From then on nobody sees another:
-/// neither the receiving server nor who reads rows and gets notices. What this server writes itself
-/// keeps its own.
+/// Rewrites the envelope sender according to the virtual MTA's rewrite list. The receiving server,
+/// accounting records and DSNs all see only the new sender. Locally generated messages are not
+/// rewritten.
 pub(crate) fn readdress(config: &Config, vmta: &str, envelope: &mut Envelope) {
     if envelope.origin == Origin::Internal || config.rewrite_lists.is_empty() {
         return;
     }
     let new = config.sender_by(vmta, &envelope.sender.to_string());
-    // What makes a path too long is left alone.
+    // Keep the original sender if the rewritten path would be too long.
     if let Some(new) = new.and_then(|new| ReversePath::parse(&new).ok()) {
         envelope.sender = new;
     }
 }
 
-/// The header section as it is to be sent at `now`, if that is not the stored one.
+/// The header section to send at `now`, or `None` if the stored one is sent unchanged.
 pub(crate) fn section(
     config: &Config,
     settings: &DomainSettings,
@@ -81,7 +81,7 @@ pub(crate) fn section(
     }
     let rest = headers.body_offset();
     let blank_line = &message[headers.section().len()..rest];
-    // What was all body stays so.
+    // If the message had no header section, add a blank line so that its content remains the body.
     let was_body = text.is_empty() && blank_line.is_empty();
     if let Some(included) = included {
         let at = behind_trace(&text);
@@ -92,7 +92,7 @@ pub(crate) fn section(
     Some(Section { text: text.into(), rest })
 }
 
-/// Where the trace fields end that a header section begins with.
+/// The offset just after the trace fields at the start of a header section.
 fn behind_trace(section: &[u8]) -> usize {
     let headers = Headers::parse(section);
     let is_trace = |(field, name_end): &(&[u8], usize)| {
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_virtual_mta_gives_senders_to_the_mail_of_others() {
+    fn a_virtual_mta_rewrites_the_sender_except_for_locally_generated_mail() {
         let config = Config::from_text(CONFIG).unwrap();
         let pickup = || Origin::Pickup { host: "h".to_owned() };
         for (vmta, from, origin, expected) in [
@@ -145,11 +145,11 @@ mod tests {
         let config = CONFIG.replace("b.example", "much-longer.example");
         let mut envelope = envelope(&long, pickup());
         readdress(&Config::from_text(&config).unwrap(), "v", &mut envelope);
-        assert_eq!(envelope.sender.to_string(), long, "no server would take the other one");
+        assert_eq!(envelope.sender.to_string(), long, "the rewritten address would be too long");
     }
 
     #[test]
-    fn a_message_tells_which_virtual_mta_sends_it() {
+    fn the_x_virtual_mta_header_names_the_sending_virtual_mta() {
         let config = Config::from_text(&CONFIG.replace("Subject", "X-Virtual-Mta")).unwrap();
         let check = |domain: &str, message: &str, expected: Option<&str>| {
             let settings = config.queue(domain, "w");
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_virtual_mta_adds_header_lines_behind_the_trace_and_dates_come_last() {
+    fn included_headers_follow_the_trace_fields_and_date_comes_last() {
         let files = MemoryFiles::default()
             .with(
                 "config",
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_that_a_domain_is_not_to_see_are_left_out() {
+    fn remove_header_strips_fields_per_domain() {
         let config = Config::from_text(CONFIG).unwrap();
         let check = |domain: &str, vmta: &str, message: &str, expected: Option<&str>| {
             let settings = config.queue(domain, vmta);
@@ -233,7 +233,7 @@ mod tests {
         );
         check("y.x.example", "w", message, None);
         check("x.example", "v", "From: n@c.example\r\n\r\nSubject: x", None);
-        // Without a blank line, with nothing left, and cut.
+        // Edge cases: no blank line, no field left, and a truncated last line.
         check("x.example", "w", "X-Secret: 1\r\nno field\r\n", Some("no field\r\n"));
         check("x.example", "w", "X-Secret: 1\r\n\r\n", Some("\r\n"));
         check("x.example", "w", "X-Secret: 1\r\nTo: a", Some("To: a\r\n"));

@@ -1,4 +1,4 @@
-//! What is done to a queue as a whole: it bounces, or its mail goes on in others.
+//! Bulk operations on a whole queue: bouncing its messages or moving them to other queues.
 
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ use crate::outcome::classify::QueueFailure;
 use crate::outcome::record::Path;
 
 impl Destination {
-    /// Bounces what the failure decides, and what has waited too long; tells of what waits on.
+    /// After a queue failure, bounces the affected and the expired messages, and sends delay DSNs
+    /// for the rest.
     pub(super) fn sweep(
         &mut self,
         failure: &QueueFailure,
@@ -68,7 +69,7 @@ impl Destination {
             this.sweeping = false;
             this.sweep_hold = this.sweep_hold.max(Some(monotonic() + swept.pause));
             if bounces_all && (swept.done > 0 || is_ordered) {
-                // Each new message finds out for itself.
+                // Do not defer the queue: each new message gets its own attempt.
                 this.reach = Reach::Probing;
                 this.failures = 0;
             }
@@ -76,7 +77,7 @@ impl Destination {
         }));
     }
 
-    /// Moves all mail to where it goes on, what waits for a later time included.
+    /// Moves all mail, including messages that are not yet due, to the reroute targets.
     pub(super) fn reroute(&mut self, ctx: &mut Context<Self>) {
         if !std::mem::take(&mut self.must_move) && self.ready.is_empty() {
             return;
@@ -88,10 +89,11 @@ impl Destination {
             Arc::clone(&self.settings),
             self.queue.clone(),
         );
-        self.move_all(sweep, format!("by {}", self.goals.join(", ")), ctx);
+        self.move_all(sweep, format!("to virtual MTA {}", self.goals.join(", ")), ctx);
     }
 
-    /// `how` tells operators where the mail goes on.
+    /// Runs a sweep that moves mail. `how` describes the target in the queue event that operators
+    /// see.
     pub(super) fn move_all(&mut self, sweep: Sweep, how: String, ctx: &mut Context<Self>) {
         self.ready.clear();
         self.feed.rewind();
@@ -103,7 +105,7 @@ impl Destination {
             if moved == 0 {
                 this.read_hold = Some(monotonic() + PAUSE);
             } else {
-                let text = format!("{moved} messages go on {how}");
+                let text = format!("{moved} messages moved {how}");
                 this.env.board.event(&this.queue, EventKind::Mode, Timestamp::now(), &text);
             }
             this.pump(ctx);

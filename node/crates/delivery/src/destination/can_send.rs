@@ -1,4 +1,4 @@
-//! Is a queue free: does nothing that is known already keep its mail from being sent?
+//! Checks whether a queue could send now, using only known state and making no connection.
 
 use convoy_base::id::QueueName;
 use convoy_config::Config;
@@ -8,7 +8,8 @@ use convoy_state::meta::queue_pattern::Held;
 use crate::context::Environment;
 use crate::route::plan;
 
-/// It is not paused, not in back-off mode, and has a source address that is up and that it may use.
+/// Whether the queue is not paused, is not in back-off mode, and has a source address that is
+/// available and not disabled.
 pub(crate) fn is_free(env: &Environment, queue: &QueueName) -> bool {
     let config = env.config.load();
     let settings = config.queue(&queue.domain, &queue.vmta);
@@ -24,7 +25,7 @@ fn has_source(env: &Environment, config: &Config, queue: &QueueName) -> bool {
         };
         is_up && !env.modes.is_disabled(queue, source.address)
     };
-    // Without addresses of its own it has those of the system.
+    // A virtual MTA without source addresses uses the system's default address.
     plan::sources(config, &queue.vmta)
         .is_some_and(|sources| sources.is_empty() || sources.iter().any(can_send))
 }

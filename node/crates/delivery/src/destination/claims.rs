@@ -1,7 +1,8 @@
-//! Who works on what: recipients that were handed out and are not reported yet.
+//! Recipient claims: tracks recipients that have been handed out and whose result is not yet
+//! committed.
 //!
-//! Claims belong to the node and not to an actor, so that a recipient in the middle of its
-//! transaction is not handed out a second time, whatever restarts around it.
+//! Claims belong to the node and not to an actor, so that a recipient in the middle of a
+//! transaction is never handed out twice, even if actors restart.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -14,14 +15,14 @@ use parking_lot::Mutex;
 /// A recipient of a stored message.
 pub(crate) type Key = (Locator, u16);
 
-/// Whose claims they are, to tell those of a queue's sessions from others.
+/// Identifies the owner of a claim, to distinguish a queue's own sessions from other claimants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Holder(u64);
 
-/// Everybody but the feeds of queues.
+/// The owner of all claims that are not made by a queue reader.
 const OTHERS: Holder = Holder(0);
 
-/// All claims of a node. As many as recipients are in work: bounded by the connections.
+/// All claims of a node, one per recipient in flight. The connection limits bound their number.
 #[derive(Debug, Default)]
 pub(crate) struct Claims {
     held: Mutex<HashMap<Key, Holder>>,
@@ -29,12 +30,13 @@ pub(crate) struct Claims {
 }
 
 impl Claims {
-    /// A new one, for the feed of a queue.
+    /// Allocates a new owner id for a queue reader.
     pub(crate) fn holder(&self) -> Holder {
         Holder(self.holders.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
-    /// Claims those of `recipients` that nobody holds; none if all are held.
+    /// Claims the unclaimed ones among `recipients`. Returns `None` if all of them are already
+    /// claimed.
     pub(crate) fn take(
         self: &Arc<Self>,
         locator: Locator,
@@ -43,7 +45,8 @@ impl Claims {
         self.take_as(OTHERS, locator, recipients).0
     }
 
-    /// The same for a feed. Also tells whether somebody else holds any of them.
+    /// Claims the unclaimed ones among `recipients` for a queue reader. Also returns whether any of
+    /// them is claimed by a different owner.
     pub(crate) fn take_as(
         self: &Arc<Self>,
         holder: Holder,
@@ -71,20 +74,20 @@ impl Claims {
         (claim, elsewhere)
     }
 
-    /// How many recipients are in work.
+    /// The number of claimed recipients.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.held.lock().len()
     }
 }
 
-/// The right to work on some recipients of one message; ends when it is dropped.
+/// The exclusive right to process some recipients of one message. Released on drop.
 #[derive(Debug)]
 pub(crate) struct Claim {
     claims: Arc<Claims>,
-    /// The message.
+    /// The message whose recipients are claimed.
     pub(crate) locator: Locator,
-    /// Numbers of the recipients.
+    /// Indexes of the claimed recipients in the envelope.
     pub(crate) recipients: Vec<u16>,
 }
 
@@ -104,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_claims_twice_until_the_claim_ends() {
+    fn a_recipient_cannot_be_claimed_twice() {
         let claims = Arc::new(Claims::default());
         let at = Locator { group: GroupId(2), index: 1, slot: 0 };
         let first = claims.take(at, [0, 1]).unwrap();

@@ -1,5 +1,5 @@
-//! Where a queue's work is read: a position per partition, so that what was read once is not read
-//! again, and the memory does not grow with the queue.
+//! The read cursor of a queue: one position per partition, so that rows are not read twice and
+//! memory use does not grow with the queue.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -11,42 +11,42 @@ use convoy_state::model::{Arrivals, Due, Start};
 use super::claims::{Claim, Claims, Holder, Key};
 use crate::limits::Volume;
 
-/// Rows asked for at once.
+/// Number of rows requested per page.
 const PAGE_ROWS: usize = 128;
-/// Rows asked for on top, to see the recipients of one message together.
+/// Maximum number of extra rows requested so that all recipients of one message fit in a page.
 const TOGETHER_MAX: usize = 4096;
-/// So many that are set aside are known by name, though reading has gone on behind them: when one before
-/// them is still due, they are not looked at again.
+/// Maximum number of paused recipients remembered behind the cursor. They are skipped when the
+/// cursor moves back to an earlier row that is still due.
 const ASIDE_MAX: usize = 4096;
 
-/// Recipients of one message that go in one transaction.
+/// Recipients of one message that are sent in one transaction.
 #[derive(Debug)]
 pub(crate) struct Batch {
-    /// The term in which this node leads the message's partition.
+    /// The Raft term in which this node leads the message's partition.
     pub(crate) term: u64,
-    /// Their due time.
+    /// The due time of the recipients.
     pub(crate) due: Timestamp,
-    /// Message and recipients.
+    /// The claim on the message's recipients.
     pub(crate) claim: Claim,
-    /// How large the message is. 0 unless a limit depends on it.
+    /// The message size, or 0 if no limit depends on it.
     pub(crate) size_bytes: u32,
-    /// Where that is counted.
+    /// The charges made for the message against data volume limits.
     pub(crate) volumes: Vec<Volume>,
 }
 
 impl Batch {
-    /// Nothing is known of the message's size.
+    /// Creates a batch whose message size is not known.
     pub(crate) const fn new(term: u64, due: Timestamp, claim: Claim) -> Self {
         Self { term, due, claim, size_bytes: 0, volumes: Vec::new() }
     }
 
-    /// Somebody has got the message: its bytes stay counted.
+    /// Keeps the volume charges, because at least one recipient accepted the message.
     pub(crate) fn delivered(&self) {
         self.volumes.iter().for_each(Volume::keep);
     }
 }
 
-/// When a partition has more to read.
+/// When a partition next has rows to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum More {
     At(Timestamp),
@@ -55,20 +55,24 @@ enum More {
 
 #[derive(Debug)]
 struct Cursor {
-    /// Rows before this were handed out, and some of its message.
+    /// The read position. All earlier rows have been handed out, and possibly some recipients of
+    /// the message at this position.
     from: Start,
-    /// The last row that was handed out. What is told of rows up to it may be old.
+    /// The last row that was handed out. A new-mail notification for a row up to this one may be
+    /// stale.
     seen: Start,
-    /// Recipients that wait for something else than time, and are due at the time of `from` or later.
+    /// Recipients of paused jobs that are due at the time of `from` or later. Reads skip them.
     aside: HashMap<Key, Timestamp>,
     more: More,
-    /// Rows to ask for on top: the last page ended within the recipients of its only message.
+    /// Extra rows to request, because the last page held only one message and not all of its
+    /// recipients.
     extra: usize,
-    /// What was noted since the last request: a page that was read before it says nothing of it.
+    /// The earliest work added since the last page request. A page that was read before then may
+    /// not contain it.
     noted: Option<Start>,
 }
 
-/// What to ask the queue for.
+/// A request for one page of a queue's due rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Request {
     pub(crate) group: GroupId,
@@ -76,16 +80,16 @@ pub(crate) struct Request {
     pub(crate) limit: usize,
 }
 
-/// What the queue said.
+/// One page of due rows, as returned by the store.
 #[derive(Clone, Debug)]
 pub(crate) struct Page {
-    /// What was asked.
+    /// The request that produced this page.
     pub(crate) request: Request,
-    /// The term in which this node leads the partition; none when it does not.
+    /// The Raft term in which this node leads the partition, or `None` if it is not the leader.
     pub(crate) term: Option<u64>,
-    /// Rows in order.
+    /// The rows, in due order.
     pub(crate) rows: Vec<Due>,
-    /// After a page that is not full: the earliest row that is not due yet.
+    /// If the page is not full, the due time of the earliest row that is not yet due.
     pub(crate) later: Option<Timestamp>,
 }
 
@@ -95,14 +99,14 @@ impl Page {
     }
 }
 
-/// Positions of one queue in all partitions where it has work.
+/// Reads one queue, with a cursor for each partition in which it has work.
 #[derive(Debug)]
 pub(crate) struct Feed {
     claims: Arc<Claims>,
     holder: Holder,
     cursors: BTreeMap<GroupId, Cursor>,
-    /// Per partition, the first due time of rows that were held by others than this queue's sessions,
-    /// of whose end it hears nothing.
+    /// For each partition, the earliest due time of rows that were skipped because another owner
+    /// had claimed them. The reader is not notified when such a claim ends.
     elsewhere: BTreeMap<GroupId, Timestamp>,
 }
 
@@ -113,7 +117,8 @@ impl Feed {
         Self { claims, holder, cursors, elsewhere }
     }
 
-    /// There is work that was not there before: due at a time, or a message that is still due.
+    /// Records new work, given either as a due time or as the position of a message that is still
+    /// due.
     pub(crate) fn note(&mut self, group: GroupId, work: impl Into<Start>) {
         let work = work.into();
         let cursor = self.cursors.entry(group).or_insert_with(|| Cursor::new(work));
@@ -121,8 +126,7 @@ impl Feed {
         cursor.note(work);
     }
 
-    /// Reads from the start again: what was handed out and not finished, and what was set aside,
-    /// is still there.
+    /// Restarts reading from the beginning, to pick up unfinished and paused recipients again.
     pub(crate) fn rewind(&mut self) {
         self.elsewhere.clear();
         for cursor in self.cursors.values_mut() {
@@ -132,7 +136,7 @@ impl Feed {
         }
     }
 
-    /// Remembers recipients that are due and must wait for something else.
+    /// Remembers recipients that are due but belong to a paused job, so that reads skip them.
     pub(crate) fn set_aside(&mut self, group: GroupId, due: Timestamp, keys: &[Key]) {
         let Some(cursor) = self.cursors.get_mut(&group) else { return };
         if due >= cursor.from.at {
@@ -140,7 +144,8 @@ impl Feed {
         }
     }
 
-    /// What can be read now. `in_work` recipients of this queue are handed out and still there.
+    /// The page requests for all partitions that have rows due. `in_flight` is the number of this
+    /// queue's recipients that have been handed out but are still in the store.
     pub(crate) fn requests(&mut self, now: Timestamp, in_work: usize) -> Vec<Request> {
         let mut requests = Vec::new();
         for (group, cursor) in &mut self.cursors {
@@ -153,19 +158,20 @@ impl Feed {
         requests
     }
 
-    /// Takes a page: claims what is free and cuts it into batches of at most `batch_max`. A
-    /// message whose recipients go on behind the page waits for the next one.
+    /// Claims the unclaimed rows of a page and splits them into batches of at most `batch_max`. A
+    /// message whose recipients continue past the page is left for the next page.
     pub(crate) fn take(&mut self, page: &Page, batch_max: usize) -> Vec<Batch> {
         let Some(cursor) = self.cursors.get_mut(&page.request.group) else { return Vec::new() };
         let Some(term) = page.term else {
-            // What was noted meanwhile came with a new leadership, and is there to be read.
+            // Work added during the read means that this node has become leader again, so keep the
+            // cursor.
             match cursor.noted.take() {
                 Some(work) => cursor.more = More::At(work.at),
                 None => _ = self.cursors.remove(&page.request.group),
             }
             return Vec::new();
         };
-        // Work that came while the page was read may lie before it.
+        // Work added during the read may lie before this page, so discard the page.
         if cursor.from.at < page.request.from.at {
             return Vec::new();
         }
@@ -193,8 +199,9 @@ impl Feed {
         taken.batches
     }
 
-    /// Takes recipients that have just come, like a page of them. None when there is something to read
-    /// before them, or somebody holds one: then they are to be noted.
+    /// Claims newly arrived recipients as if they were a page. Returns `None` if earlier rows must
+    /// be read first or another owner has claimed one of them; the caller must then record them
+    /// with `add_work`.
     pub(crate) fn arrive(
         &mut self,
         group: GroupId,
@@ -215,7 +222,8 @@ impl Feed {
         let mut taken = Taken::default();
         taken.claim((&self.claims, self.holder), arrivals.term, &rows, batch_max);
         if taken.elsewhere.is_some() {
-            // Who moved them into this queue lets them go in a moment, and tells nobody.
+            // The task that moved them into this queue will release its claim shortly, without a
+            // notification.
             return None;
         }
         cursor.seen = last;
@@ -223,12 +231,12 @@ impl Feed {
         Some(taken.batches)
     }
 
-    /// Were rows passed by that others held than this queue's sessions?
+    /// Whether any rows were skipped because another owner had claimed them.
     pub(crate) fn is_held_elsewhere(&self) -> bool {
         !self.elsewhere.is_empty()
     }
 
-    /// Reads them again.
+    /// Schedules the rows that another owner had claimed to be read again.
     pub(crate) fn look_again(&mut self) {
         for (group, due) in std::mem::take(&mut self.elsewhere) {
             self.note(group, due);
@@ -253,30 +261,30 @@ impl Feed {
         self.cursors.iter().filter_map(at).collect()
     }
 
-    /// Partitions in which the queue has or had work.
+    /// The partitions in which the queue has or had work.
     pub(crate) fn groups(&self) -> Vec<GroupId> {
         self.cursors.keys().copied().collect()
     }
 }
 
-/// How many rows at the end of a page are recipients of a message that may have more behind it,
-/// and would not fill a batch.
+/// How many rows at the end of a full page belong to a message that may continue on the next page
+/// and do not fill a batch.
 fn unfinished(page: &Page, wanted: &[&Due], batch_max: usize) -> usize {
     let Some(last) = page.rows.last().filter(|_| page.is_full()) else { return 0 };
     let same = |row: &&&Due| (row.locator, row.at) == (last.locator, last.at);
     wanted.iter().rev().take_while(same).count() % batch_max.max(1)
 }
 
-/// What came of rows that were to be handed out.
+/// The result of claiming a set of rows.
 #[derive(Default)]
 struct Taken {
     batches: Vec<Batch>,
-    /// The due time of the first that somebody else holds than a session of the queue.
+    /// The due time of the first row that another owner had claimed.
     elsewhere: Option<Timestamp>,
 }
 
 impl Taken {
-    /// Claims rows, by message and by transaction.
+    /// Claims rows, grouping them by message into batches of at most `batch_max`.
     fn claim(
         &mut self,
         (claims, holder): (&Arc<Claims>, Holder),
@@ -314,12 +322,12 @@ impl Cursor {
         }
     }
 
-    /// How many that are set aside will be read again.
+    /// How many paused recipients lie at or after the cursor and will appear in the next pages.
     fn aside_ahead(&self) -> usize {
         self.aside.iter().filter(|(key, due)| start_of(key, **due) >= self.from).count()
     }
 
-    /// Rows before `to` were handed out, and some of its message.
+    /// Moves the cursor to `to`, and drops paused recipients behind it that need not be remembered.
     fn pass(&mut self, to: Start) {
         self.from = to;
         let known = if self.aside.len() > ASIDE_MAX { to } else { to.at.into() };
@@ -340,7 +348,7 @@ impl Cursor {
             let stuck = nothing_new && page.is_full() && next == self.from;
             self.seen = self.seen.max(next);
             let next = if stuck { Timestamp(last.at.0 + 1).into() } else { next };
-            // What came meanwhile may be due before the end of the page, and is not on it.
+            // Work added during the read may be due before the end of the page without being on it.
             self.pass(self.noted.map_or(next, |noted| noted.min(next)));
         }
         if !page.is_full() {

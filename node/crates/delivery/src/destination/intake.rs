@@ -1,4 +1,5 @@
-//! How work comes to a destination: in pages of its queue, or told one by one when there is little.
+//! How a destination gets its work: by reading pages of its queue or, under light load, directly
+//! from new-mail notifications.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,15 +14,16 @@ use super::cursor::{Page, Request};
 use super::{Destination, PAUSE, READY_LOW};
 use crate::context::Environment;
 
-/// With so many batches ready, new recipients stay in the queue until they are read.
+/// High-water mark for ready batches: above it, new recipients stay in the store until a page read
+/// reaches them.
 const READY_HIGH: usize = 128;
 
 impl Destination {
-    /// Makes recipients ready that have just come, without reading the queue: most mail finds nothing
-    /// before it. False when they have to be read like all others.
+    /// Fast path: makes newly arrived recipients ready without reading the queue, since most mail
+    /// arrives at an empty queue. Returns false if they must be read from the store instead.
     pub(super) fn take_in(&mut self, group: GroupId, arrivals: &Arrivals) -> bool {
         let is_free = !self.reading && self.ready.len() < READY_HIGH && self.may_work();
-        // How large a message is, is found out after it was read.
+        // Volume limits need message sizes, which are only looked up after a page read.
         if !is_free || self.limits.weighs || !self.goals.is_empty() {
             return false;
         }
@@ -31,8 +33,8 @@ impl Destination {
         is_taken
     }
 
-    /// Has rows read again, a while later, that others held when they were read: whoever moves mail into
-    /// this queue lets it go in a moment, and tells nobody.
+    /// After a delay, re-reads rows that were claimed by another owner. A task that moves mail into
+    /// this queue releases its claim shortly afterwards, without a notification.
     pub(super) fn look_again(&mut self) {
         let now = monotonic();
         if self.again_at.is_some_and(|at| at <= now) {
@@ -43,7 +45,7 @@ impl Destination {
         }
     }
 
-    /// Reads pages while few batches are ready.
+    /// Reads the next pages if few batches are ready.
     pub(super) fn read(&mut self, ctx: &mut Context<Self>) {
         let held = self.read_hold.is_some_and(|hold| hold > monotonic());
         if self.reading || held || self.ready.len() >= READY_LOW {
@@ -73,7 +75,7 @@ impl Destination {
     }
 }
 
-/// Reads what was asked for.
+/// Reads the requested pages from the store.
 async fn pages(
     env: Arc<Environment>,
     queue: QueueName,

@@ -1,4 +1,5 @@
-//! By which settings a queue goes now: those of its mode, and where its mail goes on.
+//! Selects the settings that a queue currently uses: those of its normal or back-off mode, and its
+//! reroute targets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,22 +15,22 @@ use crate::bulk::reroute::{Way, way};
 use crate::limits::OfQueue;
 
 impl Destination {
-    /// Takes settings and switches as they are now.
+    /// Reloads the queue's settings, mode and pause state.
     pub(super) fn refresh(&mut self) {
         let config = self.env.config.load_full();
         if !Arc::ptr_eq(&config, &self.config) {
-            // Sessions go by the configuration with which they began.
+            // A session keeps the configuration with which it started, so retire the existing ones.
             self.slots.retire();
         }
         self.config = config;
         let InForce { settings, in_backoff, until } =
             self.env.modes.in_force(&self.config, &self.queue, Timestamp::now());
         if in_backoff && !self.in_backoff {
-            // Connections of normal mode end: there may be too many of them.
+            // Close idle connections from normal mode, since back-off mode may allow fewer.
             self.slots.let_go(Duration::ZERO, monotonic());
         }
         if !in_backoff && self.in_backoff && self.reach.until().is_some() {
-            // The wait was that of back-off mode, and ends with it.
+            // The retry delay came from back-off mode and ends with it.
             self.reach = Reach::Probing;
             self.hosts.clear();
         }
@@ -53,14 +54,14 @@ impl Destination {
         self.home = if may_leave { Home::Unknown } else { Home::Here };
     }
 
-    /// Goes by the mode that the queue has now.
+    /// Refreshes the settings if the queue has entered or left back-off mode.
     pub(super) fn heed(&mut self) {
         if self.env.modes.is_backoff(&self.queue, &self.settings) != self.in_backoff {
             self.refresh();
         }
     }
 
-    /// The virtual MTAs by which its mail goes on, as modes are now.
+    /// The virtual MTAs to which the queue's mail is rerouted under the current modes.
     fn goals(&self) -> Vec<String> {
         if self.settings.reroute_to.is_none() {
             return Vec::new();
@@ -74,7 +75,7 @@ impl Destination {
             Way::Stays => Vec::new(),
             Way::Leads(vmtas) => vmtas,
             Way::Loops => {
-                tracing::error!("{}: its mail stays, as rerouting leads in a circle", self.queue);
+                tracing::error!("{}: the reroute settings form a loop, mail stays in this queue", self.queue);
                 Vec::new()
             }
         }

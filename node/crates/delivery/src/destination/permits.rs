@@ -1,4 +1,4 @@
-//! The right to another connection.
+//! Acquires the permit that a destination needs to open another connection.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,12 +13,13 @@ use super::Destination;
 use crate::context::Environment;
 use crate::limits::{Bound, Permit};
 
-/// Operators see that a queue waits for a connection after this time.
+/// After waiting this long for a permit, the queue records an event for operators.
 const LONG: Duration = Duration::from_secs(60);
 
 impl Destination {
-    /// Waits for the right to a connection. `more` is how many could be used. None when the queue has
-    /// another priority or other limits meanwhile, and has to ask anew.
+    /// Waits for a connection permit. `more` is how many connections the queue could use. Returns
+    /// `None` if the queue's priority or limits change meanwhile, in which case the caller must ask
+    /// again.
     pub(super) fn place(&self, more: u64) -> impl Future<Output = Option<Permit>> + use<> {
         let (env, queue) = (Arc::clone(&self.env), self.queue.clone());
         let (places, priority) = (self.limits.places.clone(), self.settings.priority);
@@ -46,7 +47,8 @@ async fn wait(
     }
     let level = priority.level;
     let text =
-        format!("no connection was free for a minute: others have them (queue-priority {level})");
+        format!("no connection was free for a minute: all slots are used by other queues \
+             (queue-priority {level})");
     env.board.event(queue, EventKind::Queue, Timestamp::now(), &text);
     acquiring.await
 }

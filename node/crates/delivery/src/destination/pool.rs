@@ -1,4 +1,4 @@
-//! The sessions of a queue, as their destination sees them.
+//! The session pool of a queue: the destination's view of its sessions.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -13,11 +13,11 @@ use super::claims::Key;
 use super::cursor::Batch;
 use crate::session::IN_DOUBT;
 
-/// Batches that a session has at most: one that ends, one that begins behind it, and one for when the
-/// first has ended.
+/// Maximum batches assigned to one session: one that is finishing, one pipelined after it, and one
+/// to start when the first has finished.
 const AHEAD: usize = 3;
 
-/// What a session has to do.
+/// A batch that has been assigned to a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Task {
     pub(super) group: GroupId,
@@ -27,33 +27,33 @@ pub(super) struct Task {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// On its way to the server.
+    /// The session is connecting to the server.
     Opening,
-    /// Since then without work.
+    /// The session has had no work since this time.
     Idle(Instant),
     Busy,
-    /// It takes no more.
+    /// The session is closing and accepts no more batches.
     Leaving,
 }
 
-/// One session.
+/// The destination's record of one session.
 #[derive(Debug)]
 pub(super) struct Slot {
     number: u64,
-    /// Dropped to let the session go.
+    /// Sends batches to the session. Dropping it makes the session close.
     assign: Option<mpsc::Sender<Batch>>,
-    /// The session's task holds the other end as long as it lives.
+    /// The session's task holds the strong reference for as long as it runs.
     presence: Weak<()>,
     state: State,
-    /// It has reached the server.
+    /// Whether the session has connected to the server.
     is_open: bool,
-    /// What it has, in order.
+    /// The batches assigned to the session, oldest first.
     tasks: VecDeque<Task>,
-    /// How many it was given.
+    /// How many batches the session has been given in total.
     given: u32,
-    /// Its local address, where limits depend on it.
+    /// The session's source address, if limits depend on it.
     source: Option<IpAddr>,
-    /// Recipients of its last messages, whose results may be on their way to the record.
+    /// Recipient counts of the session's last messages, whose results may not be committed yet.
     past: [usize; IN_DOUBT],
 }
 
@@ -76,7 +76,7 @@ impl Slot {
         given
     }
 
-    /// It has nothing to do now.
+    /// Marks the session as idle, or as closing if it has been retired.
     fn rest(&mut self) {
         self.state = match self.assign.is_some() {
             true => State::Idle(monotonic()),
@@ -88,7 +88,7 @@ impl Slot {
 /// All sessions of a queue.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
-    /// In the order of their numbers. All of them are looked at whenever something happens.
+    /// Sorted by session number. A `Vec` suits this, since every event scans all sessions.
     slots: Vec<Slot>,
     next: u64,
 }
@@ -103,7 +103,8 @@ impl Slots {
         self.slots.get_mut(place)
     }
 
-    /// A new session: its number, where it gets its batches, and what it holds while it lives.
+    /// Adds a session. Returns its number, the receiver for its batches, and a liveness token that
+    /// its task must hold.
     pub(super) fn add(&mut self) -> (u64, mpsc::Receiver<Batch>, Arc<()>) {
         let (assign, assignments) = mpsc::channel(AHEAD);
         let presence = Arc::new(());
@@ -126,20 +127,21 @@ impl Slots {
         self.slots.len()
     }
 
-    /// Sessions that will take a batch soon.
+    /// The number of sessions that are idle or connecting, and so will take a batch soon.
     pub(super) fn available(&self) -> usize {
         let soon = |slot: &&Slot| matches!(slot.state, State::Opening | State::Idle(_));
         self.slots.iter().filter(soon).count()
     }
 
-    /// Sessions that have reached the server.
+    /// The number of sessions that are connected and not closing.
     pub(super) fn working(&self) -> usize {
         let working =
             |slot: &&Slot| slot.is_open && matches!(slot.state, State::Idle(_) | State::Busy);
         self.slots.iter().filter(working).count()
     }
 
-    /// Recipients in the sessions' hands, or no longer than a moment ago.
+    /// The number of recipients that sessions hold, including those whose results may not be
+    /// committed yet.
     pub(super) fn recipients(&self) -> usize {
         let of_slot = |slot: &Slot| {
             let now: usize = slot.tasks.iter().map(|task| task.recipients.len()).sum();
@@ -148,8 +150,8 @@ impl Slots {
         self.slots.iter().map(of_slot).sum()
     }
 
-    /// Idle sessions with their local addresses; first the one that has been idle for the
-    /// shortest time: its connection is the safest.
+    /// The idle sessions with their source addresses, most recently used first, since that
+    /// connection is the least likely to have timed out.
     pub(super) fn idle(&self) -> Vec<(u64, Option<IpAddr>)> {
         let since = |slot: &Slot| match slot.state {
             State::Idle(since) => Some((since, slot.number, slot.source)),
@@ -160,8 +162,9 @@ impl Slots {
         idle.into_iter().map(|(_, number, source)| (number, source)).collect()
     }
 
-    /// Sessions that can have another batch while they are busy, of `most` in all. Those whose address
-    /// has limits of its own cannot: these are counted when a batch is given.
+    /// The busy sessions that can take another batch in advance, given a limit of messages per
+    /// connection. Sessions whose source address has its own limits are excluded, because a batch
+    /// is charged when it is assigned.
     pub(super) fn ahead(&self, most: Option<u32>) -> Vec<(u64, Option<IpAddr>)> {
         let can = |slot: &Slot| {
             let allowed = most.is_none_or(|most| slot.given < most);
@@ -172,7 +175,7 @@ impl Slots {
         able.map(|slot| (slot.number, slot.source)).collect()
     }
 
-    /// Hands a batch to a session. It comes back when the session is on its way out.
+    /// Hands a batch to a session. Returns the batch as an error if the session is closing.
     pub(super) fn give(&mut self, number: u64, batch: Batch) -> Result<(), Batch> {
         match self.get_mut(number) {
             Some(slot) => slot.give(batch),
@@ -180,7 +183,7 @@ impl Slots {
         }
     }
 
-    /// A session has reached the server. It may have its first message already.
+    /// Records that a session has connected. It may already have its first batch.
     pub(super) fn opened(&mut self, number: u64, source: Option<IpAddr>) {
         let Some(slot) = self.get_mut(number) else { return };
         (slot.source, slot.is_open) = (source, true);
@@ -189,14 +192,14 @@ impl Slots {
         }
     }
 
-    /// A session wants its first message before it connects.
+    /// Records that a session needs its first batch before it connects.
     pub(super) fn willing(&mut self, number: u64) {
         if let Some(slot) = self.get_mut(number) {
             slot.rest();
         }
     }
 
-    /// A session is done with its batch: gives what that was.
+    /// Records that a session has finished its oldest batch, and returns that batch.
     pub(super) fn ended(&mut self, number: u64, last: bool) -> Option<Task> {
         let slot = self.get_mut(number)?;
         let task = slot.tasks.pop_front();
@@ -210,25 +213,27 @@ impl Slots {
         task
     }
 
-    /// A session takes no more. Gives what else it had, which is free again.
+    /// Removes and returns the remaining batches of a closing session, whose claims have been
+    /// released.
     pub(super) fn gave_back(&mut self, number: u64) -> VecDeque<Task> {
         self.get_mut(number).map(|slot| std::mem::take(&mut slot.tasks)).unwrap_or_default()
     }
 
-    /// A session is gone. Gives what it still had.
+    /// Removes a session that has ended, and returns its unfinished batches.
     pub(super) fn remove(&mut self, number: u64) -> VecDeque<Task> {
         let slot = self.place(number).map(|place| self.slots.remove(place));
         slot.map(|slot| slot.tasks).unwrap_or_default()
     }
 
-    /// Drops sessions whose task ended without a message. True when there were any.
+    /// Removes sessions whose task ended without notifying the destination. Returns true if there
+    /// were any.
     pub(super) fn reap(&mut self) -> bool {
         let before = self.slots.len();
         self.slots.retain(|slot| slot.presence.strong_count() > 0);
         self.slots.len() < before
     }
 
-    /// Lets sessions go that have been idle for `patience`.
+    /// Closes the sessions that have been idle for `idle_timeout`.
     pub(super) fn let_go(&mut self, patience: Duration, now: Instant) {
         for slot in &mut self.slots {
             if matches!(slot.state, State::Idle(since) if since + patience <= now) {
@@ -238,8 +243,8 @@ impl Slots {
         }
     }
 
-    /// Lets all sessions go once they have done what they were given. One with a backlog would never be
-    /// idle.
+    /// Makes every session close once it has finished its assigned batches. With a backlog, a
+    /// session would otherwise never become idle.
     pub(super) fn retire(&mut self) {
         for slot in &mut self.slots {
             slot.assign = None;
@@ -249,7 +254,7 @@ impl Slots {
         }
     }
 
-    /// When the first idle session has been so for `patience`.
+    /// When the first idle session will reach `idle_timeout`.
     pub(super) fn next_expiry(&self, patience: Duration) -> Option<Instant> {
         let expiry = |slot: &Slot| match slot.state {
             State::Idle(since) => Some(since + patience),

@@ -1,4 +1,5 @@
-//! What rates allow a queue to send now: recipients, and bytes where volume has a limit.
+//! Rate limiting for a queue: decides whether its recipient and data volume limits allow a message
+//! now.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -14,7 +15,8 @@ use crate::context::Environment;
 use crate::limits::{LOOK_AGAIN, OfSources};
 
 impl Destination {
-    /// Counts a message that goes now, unless a rate is against it. Else when that may change.
+    /// Charges a batch to the rate limits if they allow it now. Otherwise returns the time to try
+    /// again.
     pub(super) fn may_send(
         &self,
         batch: &mut Batch,
@@ -41,8 +43,9 @@ impl Destination {
         spent
     }
 
-    /// Is a rate against another connection, or against a message to send over it? Then no place is
-    /// asked for: a queue of lower priority might end a connection for nothing.
+    /// Whether a rate limit currently forbids a new connection, or a message to send on it. If so,
+    /// no slot is requested, since the request could needlessly preempt a lower-priority
+    /// connection.
     pub(super) fn is_too_early(&mut self, now: Instant) -> bool {
         let limits = &self.env.limits;
         if let Err(when) = limits.ready(&self.limits.counted_here, now) {
@@ -56,7 +59,7 @@ impl Destination {
         hold.is_some()
     }
 
-    /// Finds out how large messages are before they are ready.
+    /// Looks up the message size of each batch, then adds the batches to the ready list.
     pub(super) fn weigh(&mut self, batches: VecDeque<Batch>, ctx: &mut Context<Self>) {
         if batches.is_empty() {
             return;
@@ -70,7 +73,8 @@ impl Destination {
         }));
     }
 
-    /// Has messages read again that were read when nobody asked how large they are.
+    /// Discards the ready batches so that they are read again with their sizes, after a volume
+    /// limit was added.
     pub(super) fn weigh_again(&mut self) {
         if !self.ready.is_empty() {
             self.ready.clear();
@@ -79,16 +83,16 @@ impl Destination {
     }
 }
 
-/// Looks up the size of each message, without reading its text.
+/// Looks up the size of each message without reading its body.
 async fn weighed(env: Arc<Environment>, mut batches: VecDeque<Batch>) -> VecDeque<Batch> {
-    // Batches of one message follow each other.
+    // Batches of the same message are adjacent, so remember the last size.
     let mut last: Option<(Locator, u32)> = None;
     for batch in &mut batches {
         let locator = batch.claim.locator;
         batch.size_bytes = match last {
             Some((known, size_bytes)) if known == locator => size_bytes,
             Some(_) | None => {
-                // One that is gone is not sent.
+                // A message that no longer exists will not be sent, so it counts as zero bytes.
                 let size = env.work.load(locator).await.map_or(0, |m| m.envelope.size_bytes);
                 u32::try_from(size).unwrap_or(u32::MAX)
             }

@@ -1,5 +1,5 @@
-//! Does a queue's mail stay in it? Where a domain's mail exchangers are those of a rollup, it goes on
-//! in the queue of the rollup before any of it is sent: whose limits hold for all of it.
+//! MX rollup check: if a domain's MX hosts belong to a rollup, its mail is moved to the rollup's
+//! queue before any is sent, so that the rollup's limits apply to all of it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,28 +14,29 @@ use crate::bulk::scan::Sweep;
 use crate::outcome::classify;
 use crate::outcome::record::Path;
 
-/// While nobody knows where a queue belongs and its sessions work, it is asked again after this time.
+/// How soon a failed MX lookup is retried while the queue's sessions are working.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// What is known.
+/// Whether the queue's mail is known to stay in this queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Home {
-    /// It stays, whatever its exchangers are.
+    /// The mail stays, regardless of the domain's MX records.
     Here,
-    /// It stays; other exchangers may be known after this time.
+    /// The mail stays; the MX records must be checked again after this time.
     HereUntil(Instant),
     Unknown,
-    /// Somebody is finding out.
+    /// An MX lookup is in progress.
     Asked,
 }
 
 impl Destination {
-    /// May messages be sent from here? If that is not known, it is found out first.
+    /// Whether messages may be sent from this queue. If that is unknown, starts an MX lookup and
+    /// returns false.
     pub(super) fn is_home(&mut self, ctx: &mut Context<Self>) -> bool {
         match self.home {
             Home::Here => true,
             Home::HereUntil(until) if monotonic() < until => true,
-            // There is nothing to send.
+            // No lookup is needed while there is nothing to send.
             Home::HereUntil(_) | Home::Unknown if self.ready.is_empty() => true,
             Home::HereUntil(_) | Home::Unknown => {
                 self.find_home(ctx);
@@ -72,7 +73,7 @@ impl Destination {
         }));
     }
 
-    /// Moves all mail into the queue of a rollup, what waits for a later time included.
+    /// Moves all mail, including messages that are not yet due, to the rollup's queue.
     fn join(&mut self, rollup: String, ctx: &mut Context<Self>) {
         let to = rollup.clone();
         let sweep = Sweep::joining(
@@ -83,6 +84,6 @@ impl Destination {
             self.queue.clone(),
         );
         self.slots.let_go(Duration::ZERO, monotonic());
-        self.move_all(sweep, format!("in the queue of {to}"), ctx);
+        self.move_all(sweep, format!("to the queue of {to}"), ctx);
     }
 }

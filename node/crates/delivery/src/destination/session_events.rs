@@ -1,4 +1,4 @@
-//! What sessions tell their destination, and what follows from it.
+//! Handles the events that sessions send to their destination.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl Destination {
         self.slots.opened(number, source);
     }
 
-    /// Leaves hosts alone for a while.
+    /// Skips the given hosts for one retry interval.
     pub(super) fn skip(&mut self, hosts: &[SocketAddr]) {
         let until = self.skipped_until();
         for host in hosts {
@@ -55,7 +55,7 @@ impl Destination {
             let left = self.slots.gave_back(number);
             self.read_again(left);
         }
-        // What was in work when the others moved follows them.
+        // Recipients that were in flight during the last reroute sweep still have to be moved.
         self.must_move |= !self.goals.is_empty();
         match (result, key) {
             (BatchEnd::Reported { later: Some(later) }, Some(key)) => {
@@ -74,8 +74,8 @@ impl Destination {
         }
     }
 
-    /// Has batches read again that are still due. What was read before them is not read once more: an
-    /// operator may have put most of a queue aside.
+    /// Schedules unfinished batches to be read again. Earlier rows are not re-read, because most of
+    /// the queue may belong to a paused job.
     fn read_again(&mut self, left: impl IntoIterator<Item = Task>) {
         for Task { group, due: at, recipients } in left {
             let message = recipients.first().map(|(message, _)| *message);
@@ -84,14 +84,15 @@ impl Destination {
     }
 
     pub(super) fn session_gone(&mut self, number: u64, end: SessionEnd, ctx: &mut Context<Self>) {
-        // It did not say what became of these.
+        // The session reported no result for these batches.
         let left = self.slots.remove(number);
         let had_batch = !left.is_empty();
         self.read_again(left);
         let has_waited = self.ready.is_empty() || self.message_hold.is_some();
         match end {
             SessionEnd::Finished => {}
-            // Servers do not wait for ever, and there was nothing that it could have sent.
+            // Not a failure: the server timed out an idle connection while there was nothing to
+            // send.
             SessionEnd::Unused { .. } if has_waited && !had_batch => {}
             SessionEnd::Held { until } => self.connect_hold = Some(until),
             SessionEnd::Failed { failure, path, .. } | SessionEnd::Unused { failure, path } => {
@@ -111,14 +112,14 @@ impl Destination {
         }
     }
 
-    /// A connection attempt came to nothing.
+    /// Handles a failed connection attempt.
     pub(super) fn failed(
         &mut self,
         failure: QueueFailure,
         path: Box<Path>,
         ctx: &mut Context<Self>,
     ) {
-        // Several connections fail for the same reason: the first one has said it.
+        // If the queue is already deferred, another connection has reported the same failure.
         let waits = self.reach.until().is_some();
         if waits && (!failure.bounces_all() || !failure.is_ordered() || self.sweeping) {
             return;
@@ -128,7 +129,8 @@ impl Destination {
         let now = Timestamp::now();
         let jitter = rand::random();
         if self.slots.working() > 0 && !failure.is_ordered() {
-            // Others work: perhaps the server does not take that many at once.
+            // Other sessions are working, so the server may just be limiting concurrent
+            // connections.
             self.env.board.failed(&self.queue, now, text, None);
             let wait = retry::queue_wait(&self.settings, 1, jitter).min(CONNECT_HOLD_MAX);
             self.connect_hold = Some(monotonic() + wait);
@@ -146,7 +148,7 @@ impl Destination {
                 retry::queue_wait(&self.settings, self.failures, jitter)
             }
         };
-        // What back-off mode makes longer it does not make longer than itself.
+        // A back-off retry interval must not extend past the end of back-off mode.
         let until = self.mode_until.map_or(now + wait, |end| end.min(now + wait));
         self.reach = if failure.is_ordered() { Reach::Told(until) } else { Reach::Waiting(until) };
         if self.settings.retry_upon_new_mail {
@@ -160,7 +162,8 @@ impl Destination {
         let retry_at = (!failure.bounces_all()).then_some(until);
         self.env.board.failed(&self.queue, now, text, retry_at);
         tracing::info!("{}: {text}", self.queue);
-        // What a host has said that is left alone now has its row, and nobody was asked since.
+        // A skipped host's refusal already has an accounting record, and no host has been contacted
+        // since.
         let is_known = path.destination_ip.is_empty() && self.hosts.have_said(outcome);
         if !failure.bounces_all() && !is_known {
             self.record(&failure.while_waiting(), &path);
@@ -168,7 +171,7 @@ impl Destination {
         self.sweep(&failure, path, ctx);
     }
 
-    /// The accounting row of a failure of the whole queue.
+    /// Writes the `tq` accounting record for a failure of the whole queue.
     fn record(&self, outcome: &Outcome, path: &Path) {
         let now = Timestamp::now();
         let row = record::of_queue(&self.config, &self.settings, &self.queue, path, outcome, now);
@@ -178,10 +181,10 @@ impl Destination {
         let work = Arc::clone(&self.env.work);
         let recording = async move {
             if let Err(error) = work.record(group, vec![row]).await {
-                tracing::warn!("an accounting row of type tq was not written: {error}");
+                tracing::warn!("cannot write an accounting record of type tq: {error}");
             }
         };
-        // Not as a part of the actor, which may be gone before the row is written.
+        // Spawn outside the actor, which may stop before the record is written.
         self.env.arbiter().spawn(recording);
     }
 }

@@ -1,18 +1,18 @@
-//! Hosts of a queue that are not to be tried for a while.
+//! The hosts that a queue skips for a while after they failed.
 
 use std::net::SocketAddr;
 
 use convoy_base::clock::Instant;
 use convoy_message::Outcome;
 
-/// Hosts remembered; a plan has fewer.
+/// Maximum number of hosts remembered. A routing plan always has fewer.
 const HOSTS_MAX: usize = 64;
 
 #[derive(Debug)]
 struct Skipped {
     host: SocketAddr,
     until: Instant,
-    /// What it said if it was reached and took nothing.
+    /// The host's reply, if it was reachable but refused mail.
     refusal: Option<Outcome>,
 }
 
@@ -22,7 +22,7 @@ pub(super) struct Hosts {
 }
 
 impl Hosts {
-    /// Leaves a host alone until then.
+    /// Skips `host` until the given time.
     pub(super) fn skip(&mut self, host: SocketAddr, until: Instant, refusal: Option<Outcome>) {
         self.skipped.retain(|known| known.host != host);
         if self.skipped.len() < HOSTS_MAX {
@@ -30,18 +30,18 @@ impl Hosts {
         }
     }
 
-    /// Is this what one of them said that was reached?
+    /// Whether one of the skipped hosts refused mail with this outcome.
     pub(super) fn have_said(&self, outcome: &Outcome) -> bool {
         self.skipped.iter().any(|known| known.refusal.as_ref() == Some(outcome))
     }
 
-    /// Those that are to be left alone, and what they said.
+    /// The hosts that are still being skipped, each with its refusal if it gave one.
     pub(super) fn skipped(&mut self, now: Instant) -> Vec<(SocketAddr, Option<Outcome>)> {
         self.skipped.retain(|known| known.until > now);
         self.skipped.iter().map(|known| (known.host, known.refusal.clone())).collect()
     }
 
-    /// Everything may work again.
+    /// Allows all hosts to be tried again.
     pub(super) fn clear(&mut self) {
         self.skipped.clear();
     }

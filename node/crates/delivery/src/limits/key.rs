@@ -1,4 +1,5 @@
-//! What a limit is called, how much it allows, and in which units that is shared out.
+//! The definition of a limit: its name, its size, and the units in which it is divided between
+//! nodes.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -8,47 +9,47 @@ use std::time::Duration;
 use convoy_base::id::QueueName;
 use convoy_config::settings::Rate;
 
-/// Recipients, or bytes, that may go in one step, as a part of what a period allows: the rest of the
-/// period is slowed down by as much.
+/// The burst size of a rate limit (recipients or bytes) is its per-period allowance divided by
+/// this. The rest of the period is slowed down to compensate.
 const STEP_PART: u64 = 50;
 
-/// A limit of the cluster: the directive and what it is about. Nodes name it to each other by this
-/// text.
+/// The name of a cluster-wide limit: a directive and the object that it applies to. Nodes identify
+/// limits to each other by this text.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(Arc<str>);
 
 impl Key {
-    /// A limit of one queue.
+    /// The key of a limit on one queue.
     #[must_use]
     pub fn of_queue(directive: &str, queue: &QueueName) -> Self {
         Self(format!("{directive} {queue}").into())
     }
 
-    /// A limit of one queue for one of its source addresses.
+    /// The key of a limit on one source address of one queue.
     #[must_use]
     pub fn of_source(directive: &str, queue: &QueueName, source: IpAddr) -> Self {
         Self(format!("{directive} {queue} {source}").into())
     }
 
-    /// A limit of all queues together on one host, for one source address.
+    /// The key of a limit on one remote host and one source address, across all queues.
     #[must_use]
     pub fn of_host(directive: &str, host: &str, source: IpAddr) -> Self {
         Self(format!("{directive} {host}/* {source}").into())
     }
 
-    /// A limit of all queues of a virtual MTA together.
+    /// The key of a limit across all queues of a virtual MTA.
     #[must_use]
     pub fn of_vmta(directive: &str, vmta: &str) -> Self {
         Self(format!("{directive} */{vmta}").into())
     }
 
-    /// As it came from another node.
+    /// Creates a key from its text, as received from another node.
     #[must_use]
     pub fn from_text(text: &str) -> Self {
         Self(text.into())
     }
 
-    /// The directive, what it is about, and the rest.
+    /// The key as text: the directive, followed by the object that it applies to.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -61,33 +62,33 @@ impl fmt::Display for Key {
     }
 }
 
-/// What is counted.
+/// What a limit counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Measure {
-    /// Connections that are open at the same time.
+    /// Concurrent connections.
     Places,
     /// Events per period, spaced evenly.
     Events {
-        /// Events that may go at once.
+        /// The burst size: how many events may happen at once.
         step: u64,
-        /// The least time from one step to the next when one node has the whole limit.
+        /// The minimum time between bursts when one node has the whole limit.
         gap: Duration,
     },
 }
 
-/// A limit as the configuration states it, in units that nodes can have a part of.
+/// A configured limit, expressed in units that can be divided between nodes.
 ///
-/// With `n` units of a rate a node sends at most `n` events in any period, whatever it did
-/// before, so that parts add up to the whole.
+/// A node with `n` units of a rate sends at most `n` events in any period, regardless of its
+/// history, so the shares add up to the whole limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bound {
-    /// Which limit.
+    /// The name of the limit.
     pub key: Key,
-    /// What is counted.
+    /// What the limit counts.
     pub measure: Measure,
-    /// All there is in the cluster; never 0.
+    /// The total for the whole cluster; never 0.
     pub units: u64,
-    /// Length of the period of a rate; zero for places.
+    /// The period of a rate limit; zero for a connection limit.
     pub period: Duration,
 }
 
@@ -106,7 +107,7 @@ impl Bound {
         Self { key, measure: Measure::Events { step, gap }, units, period: rate.period }
     }
 
-    /// Events that may go at once; no bound for places.
+    /// The burst size; unlimited for a connection limit.
     pub(crate) const fn step(&self) -> u64 {
         match self.measure {
             Measure::Places => u64::MAX,
@@ -114,7 +115,8 @@ impl Bound {
         }
     }
 
-    /// The pace of a node that has `share` units. None when they are too few for any event.
+    /// The sustained rate of a node that has `share` units, or `None` if the share is too small for
+    /// any event.
     pub fn pace(&self, share: u64) -> Option<Rate> {
         let Measure::Events { step, .. } = self.measure else { return None };
         let events = (share + 1).checked_sub(step).filter(|events| *events > 0)?;
@@ -122,8 +124,8 @@ impl Bound {
     }
 }
 
-/// Limits are far below 2^53.
-#[expect(clippy::cast_precision_loss, reason = "limits of configurations are small")]
+/// Converts to `f64`, which is exact because limits are far below 2^53.
+#[expect(clippy::cast_precision_loss, reason = "configured limits are far below 2^53")]
 pub(crate) const fn precise(number: u64) -> f64 {
     number as f64
 }
@@ -133,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steps_and_paces_together_keep_to_the_limit() {
+    fn burst_size_and_sustained_rate_add_up_to_the_share() {
         for events in [1, 3, 49, 50, 99, 1000, 100_000] {
             let rate = Rate { events, period: Duration::from_secs(3600) };
             let bound = Bound::events(Key::from_text("k"), rate);
@@ -146,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_say_what_they_limit() {
+    fn keys_name_the_directive_and_its_object() {
         let queue: QueueName = "x.example/v".parse().unwrap();
         assert_eq!(Key::of_queue("max-msg-rate", &queue).as_str(), "max-msg-rate x.example/v");
         assert_eq!(Key::of_vmta("max-smtp-out", "v").as_str(), "max-smtp-out */v");

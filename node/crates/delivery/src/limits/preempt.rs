@@ -1,25 +1,25 @@
-//! How a connection learns that its place is wanted back.
+//! Preemption: signals to a connection that it must give up its slot.
 
 use convoy_config::settings::Priority;
 use tokio::sync::watch;
 
-/// What the holder of a place has to do.
+/// What the holder of a connection slot must do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
-    /// Go on.
+    /// Keep running.
     #[default]
     Stay,
-    /// End after the current message.
+    /// Close after the current message.
     Finish,
-    /// End before anything else becomes final: the place is somebody else's.
+    /// Close immediately, without sending another final dot: the slot has been reassigned.
     Stop,
 }
 
-/// Tells the holder of a permit.
+/// The preemption signal for the holder of a permit.
 #[derive(Debug, Default)]
 pub(super) struct Recall {
     stage: watch::Sender<Stage>,
-    /// That of its queue.
+    /// The priority of the holder's queue.
     pub(super) priority: Priority,
 }
 
@@ -40,10 +40,10 @@ impl Recall {
         *self.stage.borrow()
     }
 
-    /// Resolves when the place is wanted back at this stage or a later one.
+    /// Resolves when preemption reaches the stage `least` or a later one.
     pub(super) async fn raised(&self, least: Stage) {
         let mut stage = self.stage.subscribe();
-        // The sender lives as long as this.
+        // Never fails: `self` owns the sender.
         drop(stage.wait_for(|stage| *stage >= least).await);
     }
 }

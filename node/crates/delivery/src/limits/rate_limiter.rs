@@ -1,19 +1,20 @@
-//! Keeps to N events per period.
+//! A rate limiter that allows N events per period.
 
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
 use convoy_config::settings::Rate;
 
-/// How much may be caught up after a late wake-up: so much of the period, within these bounds.
+/// After a late wake-up, the limiter may catch up by the period divided by this number, clamped to
+/// the two bounds below.
 const SLACK_PART: u32 = 100;
 const SLACK_MIN: Duration = Duration::from_millis(5);
 const SLACK_MAX: Duration = Duration::from_millis(100);
-/// The receiver's clock may be slower than ours by as much.
+/// Safety factor for a receiver whose clock runs slower than this node's.
 const CLOCKS: f64 = 1.002;
 
-/// Spaces events evenly, so that no window of the period's length ever holds more than the limit
-/// (but for a step of several events, which goes through whole and is paid for afterwards).
+/// Spaces events evenly, so that no window of one period holds more than the limit. The exception
+/// is a burst of several events, which is allowed as a whole and paid off afterwards.
 #[derive(Debug)]
 pub struct Pace {
     rate: Rate,
@@ -21,12 +22,12 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// The first event may go at `next`.
+    /// Creates a limiter whose first event is allowed at `next`.
     pub const fn new(rate: Rate, next: Instant) -> Self {
         Self { rate, next }
     }
 
-    /// The same history under another limit: what is left to pay for is paid at the new rate.
+    /// Changes the rate. Any outstanding debt is paid off at the new rate.
     pub fn set_rate(&mut self, rate: Rate, now: Instant) {
         if rate == self.rate {
             return;
@@ -36,29 +37,29 @@ impl Pace {
         self.next = self.next.min(now) + duration(self.each_s() * events);
     }
 
-    /// No event before `at`.
+    /// Allows no event before `at`.
     pub fn hold_until(&mut self, at: Instant) {
         self.next = self.next.max(at);
     }
 
-    /// When the next event may go.
+    /// When the next event is allowed.
     pub const fn next(&self) -> Instant {
         self.next
     }
 
-    /// May something go now? Else when.
+    /// Checks whether an event is allowed now. If not, returns the time at which it will be.
     pub fn ready(&self, now: Instant) -> Result<(), Instant> {
         if now < self.next { Err(self.next) } else { Ok(()) }
     }
 
-    /// Counts `events`, which go now.
+    /// Charges for `events` that happen now.
     pub fn charge(&mut self, events: u32, now: Instant) {
         let earliest = now.checked_sub(self.slack());
         let start = earliest.map_or(self.next, |earliest| earliest.max(self.next));
         self.next = start + self.cost(events);
     }
 
-    /// Takes back `events` that did not happen after all.
+    /// Refunds `events` that did not happen after all.
     pub(crate) fn give_back(&mut self, events: u32) {
         self.next = self.next.checked_sub(self.cost(events)).unwrap_or(self.next);
     }
@@ -71,7 +72,8 @@ impl Pace {
         duration(self.each_s() * f64::from(events))
     }
 
-    /// Seconds that one event takes. A byte may take less than a nanosecond.
+    /// The cost of one event in seconds. This is a float because one byte may cost less than a
+    /// nanosecond.
     fn each_s(&self) -> f64 {
         let seconds = (self.rate.period + self.slack()).as_secs_f64() * CLOCKS;
         seconds / super::precise(self.rate.events.max(1))
@@ -94,7 +96,7 @@ mod tests {
         Ok(())
     }
 
-    /// Events taken within `seconds`, asking every `step_ms`.
+    /// Counts the events allowed within `seconds` when polling every `step_ms`.
     fn taken(events: u64, period_s: u64, seconds: u64, step_ms: u64) -> u64 {
         let start = monotonic();
         let mut pace = Pace::new(Rate { events, period: Duration::from_secs(period_s) }, start);
@@ -114,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn several_at_once_are_paid_for() {
+    fn a_burst_is_paid_off_afterwards() {
         let now = monotonic();
         let mut pace = Pace::new(Rate { events: 60, period: Duration::from_secs(60) }, now);
         assert!(take(&mut pace, 30, now).is_ok());
@@ -124,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_did_not_happen_is_not_paid_for() {
+    fn refunded_events_cost_nothing() {
         let now = monotonic();
         let mut pace = Pace::new(Rate { events: 60, period: Duration::from_secs(60) }, now);
         assert!(take(&mut pace, 30, now).is_ok());

@@ -1,4 +1,4 @@
-//! The limits of a queue, as its settings and those of its virtual MTA state them.
+//! Derives the limits of a queue from its own settings and those of its virtual MTA.
 
 use std::net::IpAddr;
 
@@ -8,29 +8,30 @@ use convoy_config::{Config, DomainSettings};
 
 use super::key::{Bound, Key};
 
-/// Limits of a queue, whatever source address it uses.
+/// The limits of a queue that apply regardless of the source address.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OfQueue {
-    /// On its connections.
+    /// Limits on concurrent connections.
     pub(crate) places: Vec<Bound>,
-    /// On opening them.
+    /// Limits on the rate of new connections.
     pub(crate) connects: Vec<Bound>,
-    /// Those by which a connection is counted before it has a source address. Where addresses have
-    /// limits of their own, most count it once one of them is free.
+    /// The rate limits that a connection is charged to before its source address is chosen. If
+    /// source addresses have their own limits, `max-connect-rate` is instead charged once an
+    /// address is available.
     pub(crate) counted_here: Vec<Bound>,
-    /// On recipients that are tried.
+    /// Limits on the rate of recipients attempted.
     pub(crate) messages: Vec<Bound>,
-    /// Recipients that may go in one transaction.
+    /// The maximum number of recipients in one transaction.
     pub(crate) step: usize,
-    /// On bytes that are delivered.
+    /// Limits on the rate of bytes delivered.
     pub(crate) volumes: Vec<Bound>,
-    /// Does any limit, those of its source addresses included, depend on how large messages are?
+    /// Whether any limit, including those of source addresses, depends on message size.
     pub(crate) weighs: bool,
 }
 
 impl OfQueue {
     pub(crate) fn new(config: &Config, settings: &DomainSettings, queue: &QueueName) -> Self {
-        // What sends nothing takes nothing of what its virtual MTA may send.
+        // A pseudo-queue sends nothing, so it is not charged to its virtual MTA's limits.
         let sends = settings.delivery_type != DeliveryType::Aside;
         let vmta = config.vmtas.get(&queue.vmta).filter(|_| sends);
         let of_queue = |directive| Key::of_queue(directive, queue);
@@ -69,7 +70,7 @@ impl OfQueue {
     }
 }
 
-/// Limits of a queue for each of its source addresses.
+/// The limits that a queue has for each of its source addresses.
 #[derive(Clone, Debug)]
 pub(crate) struct OfSources<'a> {
     settings: &'a DomainSettings,
@@ -81,7 +82,7 @@ impl<'a> OfSources<'a> {
         Self { settings, queue }
     }
 
-    /// Are there any?
+    /// Whether any per-source limit is configured.
     pub(crate) fn any(&self) -> bool {
         let settings = self.settings;
         !(settings.source_ip_max_smtp_out.is_empty()
@@ -90,24 +91,24 @@ impl<'a> OfSources<'a> {
             && settings.source_ip_max_data_volume_rate.is_empty())
     }
 
-    /// On connections from `source`.
+    /// Limits on concurrent connections from `source`.
     pub(crate) fn places(&self, source: IpAddr) -> Vec<Bound> {
         let limit = self.settings.source_ip_max_smtp_out.of(source);
         let key = || Key::of_source("source-ip-max-smtp-out", self.queue, source);
         limit.map(|n| Bound::places(key(), n)).into_iter().collect()
     }
 
-    /// On opening them.
+    /// Limits on the rate of new connections from `source`.
     pub(crate) fn connects(&self, source: IpAddr) -> Vec<Bound> {
         self.rate("source-ip-max-connect-rate", &self.settings.source_ip_max_connect_rate, source)
     }
 
-    /// On recipients that are tried from `source`.
+    /// Limits on the rate of recipients attempted from `source`.
     pub(crate) fn messages(&self, source: IpAddr) -> Vec<Bound> {
         self.rate("source-ip-max-msg-rate", &self.settings.source_ip_max_msg_rate, source)
     }
 
-    /// On bytes that are delivered from `source`.
+    /// Limits on the rate of bytes delivered from `source`.
     pub(crate) fn volumes(&self, source: IpAddr) -> Vec<Bound> {
         let rates = &self.settings.source_ip_max_data_volume_rate;
         self.rate("source-ip-max-data-volume-rate", rates, source)
@@ -118,21 +119,22 @@ impl<'a> OfSources<'a> {
         rates.of(source).map(|rate| Bound::events(key(), rate)).into_iter().collect()
     }
 
-    /// Recipients in one transaction, by each rate that may come to bear.
+    /// The burst size of each per-source message rate, which caps the recipients in one
+    /// transaction.
     fn steps(&self) -> Vec<u64> {
         let rates = self.settings.source_ip_max_msg_rate.values();
         rates.map(|rate| Bound::events(Key::from_text(""), rate).step()).collect()
     }
 }
 
-/// Limits of one host on connections from each source address, whatever the queue.
+/// The connection limits of one remote host, per source address and across all queues.
 #[derive(Clone, Debug)]
 pub(crate) struct OfHost(Vec<HostLimit>);
 
 #[derive(Clone, Debug)]
 struct HostLimit {
     directive: &'static str,
-    /// Its name or address.
+    /// The host's name or address.
     host: String,
     most: u32,
 }
@@ -153,12 +155,12 @@ impl OfHost {
         Self(by_name.into_iter().chain(by_address).collect())
     }
 
-    /// Are there any?
+    /// Whether the host has any limit.
     pub(crate) const fn any(&self) -> bool {
         !self.0.is_empty()
     }
 
-    /// On connections from `source`.
+    /// Limits on concurrent connections from `source` to the host.
     pub(crate) fn places(&self, source: IpAddr) -> impl Iterator<Item = Bound> + '_ {
         self.0.iter().map(move |HostLimit { directive, host, most }| {
             Bound::places(Key::of_host(directive, host, source), *most)

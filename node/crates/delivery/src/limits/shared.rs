@@ -1,4 +1,4 @@
-//! What part of a limit this node may use.
+//! The interface through which a node obtains its share of a cluster-wide limit.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,40 +8,42 @@ use tokio::sync::watch;
 
 use super::key::{Bound, Key};
 
-/// What a node does with a limit.
+/// A node's current usage of a limit, and its demand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
-    /// Units in use: open connections. 0 for rates.
+    /// Units in use: the number of open connections, or 0 for a rate limit.
     pub used: u64,
-    /// Units that could be put to use now, those in use included.
+    /// Units that the node could use now, including those in use.
     pub wanted: u64,
-    /// The wish is over then, unless it is said again.
+    /// When the demand expires unless it is renewed.
     pub wanted_until: Option<Instant>,
-    /// A rate has nothing left before then.
+    /// For a rate limit, the time until which its allowance is used up.
     pub busy_until: Option<Instant>,
 }
 
-/// What a node may do with a limit.
+/// A node's share of a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
-    /// Units that may be used. Nothing new may begin beyond them.
+    /// Units that may be used. Nothing new may start beyond this number.
     pub units: u64,
-    /// What is in use beyond this ends at once; what is beyond `units` when it is done.
+    /// Connections beyond this number must close immediately; those beyond `units` close after
+    /// their current message.
     pub held: u64,
-    /// The first event of a rate may go then. None when there is no such moment.
+    /// For a rate limit, the earliest time for the first event, if there is such a constraint.
     pub ready_at: Option<Instant>,
 }
 
-/// Who shares the limits of the cluster out.
+/// Divides cluster-wide limits between the nodes.
 pub trait Shared: Send + Sync + fmt::Debug + 'static {
-    /// The part of this node in `bound`; takes note of what it is used for. Cheap: it asks nobody.
+    /// Records this node's usage of `bound` and returns its share. This call is cheap and does no
+    /// network I/O.
     fn share(&self, bound: &Bound, usage: Usage, now: Instant) -> Share;
 
-    /// Changes when shares have changed.
+    /// A watch that changes whenever shares have changed.
     fn changed(&self) -> watch::Receiver<u64>;
 }
 
-/// Nobody else is there: the whole limit is this node's.
+/// The allocator of a standalone node, which gets the whole of every limit.
 #[derive(Debug)]
 pub struct Alone {
     changed: watch::Sender<u64>,
@@ -63,10 +65,10 @@ impl Shared for Alone {
     }
 }
 
-/// How long a node that was refused goes on wanting, unless it asks again.
+/// How long the demand of a refused request stays valid unless it is renewed.
 pub(super) const WISH: Duration = Duration::from_secs(5);
 
-/// Names of limits for whoever shows them.
+/// Exposes the limit's name for display.
 impl AsRef<str> for Key {
     fn as_ref(&self) -> &str {
         self.as_str()

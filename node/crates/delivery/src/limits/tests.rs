@@ -25,7 +25,7 @@ fn now(limits: &Limits, config: &Config, vmta: &str) -> Option<Permit> {
 }
 
 #[test]
-fn both_limits_hold_and_permits_come_back() {
+fn node_and_virtual_mta_limits_both_apply_and_dropped_permits_are_reusable() {
     let config = config(3, 2);
     let limits = limits(&config);
     let held: Vec<_> = (0..2).map(|_| now(&limits, &config, "v").unwrap()).collect();
@@ -47,7 +47,7 @@ fn a_lower_limit_takes_effect_as_connections_end() {
     let stages: Vec<_> = held.iter().map(Permit::stage).collect();
     assert_eq!(stages, [Stage::Stay, Stage::Finish, Stage::Finish]);
     held.truncate(1);
-    assert!(now(&limits, &one, "v").is_none(), "one is still out");
+    assert!(now(&limits, &one, "v").is_none(), "one permit is still held");
     held.clear();
     let first = now(&limits, &one, "v").unwrap();
     assert!(now(&limits, &one, "v").is_none());
@@ -56,19 +56,19 @@ fn a_lower_limit_takes_effect_as_connections_end() {
 }
 
 #[test]
-fn places_are_scarce_when_somebody_has_found_none() {
+fn slots_are_scarce_after_a_request_finds_none_free() {
     for (total, vmta) in [(1, 2), (2, 1)] {
         let config = config(total, vmta);
         let limits = limits(&config);
         let _held = now(&limits, &config, "v").unwrap();
-        assert!(!limits.are_scarce(), "one place was enough for all");
+        assert!(!limits.are_scarce(), "no request has had to wait");
         assert!(now(&limits, &config, "v").is_none());
         assert!(limits.are_scarce(), "{total} {vmta}");
     }
 }
 
 #[test]
-fn who_waits_first_is_served_first() {
+fn waiters_are_served_in_fifo_order() {
     let config = config(10, 1);
     let limits = limits(&config);
     let bounds = bounds(&config, "v");
@@ -94,9 +94,9 @@ fn a_higher_priority_gets_the_next_connection_under_either_limit() {
         let held = limits.acquire(&bounds, 1, priority(10)).now_or_never().unwrap();
         let mut first = Box::pin(limits.acquire(&bounds, 1, priority(10)));
         assert!(first.as_mut().now_or_never().is_none());
-        assert_eq!(held.stage(), Stage::Stay, "its equal waits");
+        assert_eq!(held.stage(), Stage::Stay, "a waiter of equal priority does not preempt");
         let mut higher = Box::pin(limits.acquire(&bounds, 1, priority(60)));
-        // The first may have a place of the virtual MTA, and gives it up.
+        // The first waiter may hold a slot of the virtual MTA, and must give it up.
         for _ in 0..2 {
             assert!(higher.as_mut().now_or_never().is_none());
             assert!(first.as_mut().now_or_never().is_none());
@@ -121,13 +121,13 @@ fn a_lower_total_takes_effect_as_connections_end() {
 }
 
 #[test]
-fn a_rate_outlives_whoever_asks() {
+fn rate_limit_state_persists_between_callers() {
     let rate = convoy_config::settings::Rate { events: 1, period: Duration::from_secs(1200) };
     let config = config(1, 1);
     let limits = limits(&config);
     let bound = [Bound::events(Key::from_text("max-msg-rate x/v"), rate)];
     let start = monotonic();
-    assert_eq!(limits.ready(&bound, start), Ok(()), "asking takes nothing");
+    assert_eq!(limits.ready(&bound, start), Ok(()), "checking does not charge");
     assert_eq!(limits.spend(&bound, 1, start), Ok(()));
     assert!(limits.ready(&bound, start).is_err());
     let when = limits.spend(&bound, 1, start).unwrap_err();
@@ -136,7 +136,7 @@ fn a_rate_outlives_whoever_asks() {
     assert!(limits.spend(&bound, 1, start + rate.period / 2).is_err());
 }
 
-/// Another node has all units, until this one asks for some.
+/// An allocator in which another node holds all units until this node asks for some.
 #[derive(Debug, Default)]
 struct Elsewhere(Mutex<u64>, Alone);
 
@@ -155,22 +155,22 @@ impl Shared for Elsewhere {
 }
 
 #[test]
-fn a_source_address_without_a_place_asks_for_one() {
+fn a_source_address_without_a_slot_requests_a_share() {
     let config = config(10, 10);
     let limits = Limits::new(&config, Arc::new(Elsewhere::default()));
     let of_source = [Bound::places(Key::from_text("source-ip-max-smtp-out x/v 10.0.0.1"), 2)];
     let permit = limits.acquire(&[], 1, Priority::default()).now_or_never().unwrap();
-    assert!(!limits.extend(&permit, &of_source), "it has nothing yet");
-    assert!(limits.extend(&permit, &of_source), "it did not ask for more");
+    assert!(!limits.extend(&permit, &of_source), "this node has no share yet");
+    assert!(limits.extend(&permit, &of_source), "the failed attempt should have requested a share");
     drop(permit);
-    // Nobody looks any more.
+    // The demand expires when no caller retries.
     let later = monotonic() + Duration::from_secs(10);
     limits.book.settle(later);
     assert!(limits.book.try_take(&of_source, &Arc::default(), later).is_none());
 }
 
 #[test]
-fn limits_of_one_source_address_are_found() {
+fn per_source_limits_are_resolved_from_the_settings() {
     let config = Config::from_text(
         "<domain x.example>\n source-ip-max-smtp-out 10.0.0.0/8 5\n \
          source-ip-max-smtp-out 10.1.0.0/16 2\n max-smtp-out-per-source-ip 9\n \
@@ -192,23 +192,23 @@ fn limits_of_one_source_address_are_found() {
 }
 
 #[test]
-fn bytes_that_nobody_got_are_given_back() {
+fn undelivered_bytes_are_refunded() {
     let config = config(1, 1);
     let limits = limits(&config);
     let rate = convoy_config::settings::Rate { events: 1000, period: Duration::from_secs(3600) };
     let bounds = || vec![Bound::events(Key::from_text("max-data-volume-rate x/v"), rate)];
     let now = monotonic();
     let later = now + Duration::from_secs(1);
-    // Larger than all that an hour allows, and it goes all the same.
+    // A message larger than the whole hourly allowance is still sent.
     let refused = limits.charge(bounds(), 5000, now).unwrap();
     let when = limits.charge(bounds(), 1, later).unwrap_err();
-    assert!(when <= later + LOOK_AGAIN, "it does not see what is given back");
+    assert!(when <= later + LOOK_AGAIN, "the retry must come soon enough to see a refund");
     drop(refused);
     let taken = limits.charge(bounds(), 5000, later).unwrap();
     taken.iter().for_each(Volume::keep);
     drop(taken);
     let much_later = later + Duration::from_secs(4 * 3600);
-    assert!(limits.charge(bounds(), 1, much_later).is_err(), "it is paid for in five hours");
+    assert!(limits.charge(bounds(), 1, much_later).is_err(), "the charge takes five hours to pay off");
     assert!(limits.charge(bounds(), 1, later + Duration::from_secs(6 * 3600)).is_ok());
     assert!(limits.charge(Vec::new(), 5000, now).unwrap().is_none());
 }
@@ -236,7 +236,8 @@ fn volumes_and_new_connections_have_limits_of_their_own() {
         ["max-data-volume-rate x.example/v 5120", "max-smtp-data-volume-rate */v 1073741824"];
     assert_eq!(names(&limits.volumes), expected);
     assert!(limits.weighs);
-    // The rate of connections is counted once a source address is free.
+    // With per-source limits, the connection rate is charged only once a source address is
+    // available.
     assert_eq!(names(&limits.counted_here), ["smtp-out-rampup-interval x.example/v 1"]);
     let of_source = OfSources::new(&settings, &name).volumes("10.0.0.1".parse().unwrap());
     assert_eq!(names(&of_source), ["source-ip-max-data-volume-rate x.example/v 10.0.0.1 1024"]);

@@ -1,7 +1,7 @@
-//! What is in use here of every limit, and who waits for more of it.
+//! The usage table: this node's current usage of every limit, and the requests waiting for more.
 //!
-//! How much may be in use, [`Shared`] says; `line` says which connection gets a place, and which has
-//! to end.
+//! `LimitAllocator` determines how much this node may use. Each connection limit has a wait queue
+//! that decides which connection gets a slot and which must close.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,16 +18,16 @@ use super::rate_limiter::Pace;
 use super::shared::{Share, Shared, Usage, WISH};
 use super::wait_queue::Line;
 
-/// How long events are counted to tell what a queue needs.
+/// The window over which events are counted to estimate a queue's demand.
 const WINDOW: Duration = Duration::from_secs(4);
-/// A queue whose share of a rate is nothing asks again after this time.
+/// Retry interval for a queue whose share of a rate is zero.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
-/// A queue that waits for a rate says so again after this time.
+/// Interval at which a rate-limited queue renews its demand with the other nodes.
 const SAY_AGAIN: Duration = Duration::from_secs(2);
-/// A pace that has not been used for so long, and owes nothing, is forgotten.
+/// A rate limiter that has been unused for this long and has no debt is dropped.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 
-/// All limits in use.
+/// The usage of all active limits.
 #[derive(Debug)]
 pub(super) struct Book {
     shared: Arc<dyn Shared>,
@@ -41,14 +41,14 @@ struct Lines {
     next: u64,
 }
 
-/// A limit on connections.
+/// The state of one connection limit.
 #[derive(Debug)]
 struct Places {
     bound: Bound,
     line: Line,
-    /// How many more could be used by who waits.
+    /// How many more connections the waiting queue could use.
     more: u64,
-    /// Somebody found no place and did not wait, but looks again before that.
+    /// A request found no free slot and did not wait, but will retry before this time.
     refused_until: Option<Instant>,
 }
 
@@ -58,7 +58,8 @@ impl Places {
         let refused_until = self.refused_until.filter(|until| *until > now);
         let (more, wanted_until) = match (waiting, refused_until) {
             (0, None) => (0, None),
-            // Half as many again: who looks once a second would else get one a second.
+            // Ask for 50% more; otherwise a caller that polls once a second would gain only one
+            // slot per second.
             (0, until) => (1 + used / 2, until),
             (waiting, _) => (waiting.max(self.more), None),
         };
@@ -75,18 +76,19 @@ impl Places {
         self.line.taken() == 0 && self.line.waiting() == 0 && !is_wanted
     }
 
-    /// Asks for places back, or gives free ones away. True when there is one that nobody waits for.
+    /// Preempts excess connections and grants free slots to waiters. Returns true if a slot is
+    /// still free afterwards.
     fn settle(&mut self, shared: &dyn Shared, now: Instant) -> bool {
         let share = self.share(shared, now);
         if self.line.settle(share.units, share.held, now) {
-            // More are in use than was said.
+            // Slots were granted, so report the higher usage to the allocator.
             self.share(shared, now);
         }
         share.units > self.line.taken()
     }
 }
 
-/// A limit on events.
+/// The state of one rate limit.
 #[derive(Debug)]
 struct Paced {
     pace: Pace,
@@ -96,7 +98,7 @@ struct Paced {
 }
 
 impl Paced {
-    /// Events per period of `bound` that were taken lately, and a quarter more.
+    /// Estimated demand: the recent number of events per period of `bound`, plus 25%.
     fn need(&mut self, bound: &Bound, now: Instant) -> u64 {
         let watched = now.saturating_duration_since(self.since);
         let scale = bound.period.as_secs_f64() / watched.max(WINDOW).as_secs_f64();
@@ -108,7 +110,7 @@ impl Paced {
         whole(need.min(most)).saturating_add(bound.step()).min(bound.units)
     }
 
-    /// What nodes hear of it after a change.
+    /// The usage to report to the other nodes after a charge or refund.
     fn usage(&mut self, bound: &Bound, now: Instant) -> Usage {
         let (wanted, wanted_until) = (self.need(bound, now), Some(now + WISH));
         Usage { used: 0, wanted, wanted_until, busy_until: Some(self.pace.next()) }
@@ -118,13 +120,13 @@ impl Paced {
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "between nothing and a limit of the configuration"
+    reason = "the value is between zero and a configured limit"
 )]
 const fn whole(number: f64) -> u64 {
     number as u64
 }
 
-/// A place among the connections of a limit, or the wait for one; it ends when it is dropped.
+/// A slot under a connection limit, or a position in its wait queue. Released on drop.
 #[derive(Debug)]
 pub(super) struct Place {
     book: Arc<Book>,
@@ -139,7 +141,7 @@ impl Drop for Place {
     }
 }
 
-/// A place that is not free yet.
+/// A pending request for a connection slot.
 #[derive(Debug)]
 pub(super) struct Wait {
     place: Place,
@@ -147,7 +149,8 @@ pub(super) struct Wait {
 }
 
 impl Wait {
-    /// Resolves with the place once it is taken. None if its limit was forgotten.
+    /// Resolves to the slot once it is granted, or to `None` if its limit was removed from the
+    /// table.
     pub(super) async fn over(self) -> Option<Place> {
         let Self { place, turn } = self;
         turn.await.is_ok().then_some(place)
@@ -163,9 +166,9 @@ impl Book {
         &*self.shared
     }
 
-    /// Takes a place of each limit, or none. When one has no place left, waits for that one alone:
-    /// with what comes of it as `held`, this is asked again. `more` is how many places could be used,
-    /// this one included.
+    /// Takes a slot under every limit, or none at all. If one limit is full, returns a wait for
+    /// that limit only; the caller then calls again with the granted slot as `held`. `more` is how
+    /// many slots the caller could use, including this one.
     pub(super) fn take(
         self: &Arc<Self>,
         bounds: &[Bound],
@@ -179,7 +182,7 @@ impl Book {
         let full = bounds.iter().filter(is_open).find(|b| !lines.has_place(b, &*self.shared, now));
         if let Some(full) = full {
             let wait = self.wait(&mut lines, full, recall, more, now);
-            // Who gives a place back takes the lock.
+            // Unlock first, because dropping a slot takes the lock.
             drop(lines);
             drop(held);
             return Err(wait);
@@ -212,7 +215,8 @@ impl Book {
         Place { book, key, number, priority: recall.priority }
     }
 
-    /// The same, without waiting: who finds no place looks again within [`WISH`].
+    /// Takes a slot under every limit without waiting. A caller that gets `None` is expected to
+    /// retry within `DEMAND_TTL`.
     pub(super) fn try_take(
         self: &Arc<Self>,
         bounds: &[Bound],
@@ -253,12 +257,12 @@ impl Book {
         }
     }
 
-    /// Takes another size of a limit.
+    /// Applies a new size to a connection limit.
     pub(super) fn resize(&self, bound: &Bound, now: Instant) {
         self.lines.lock().places(bound).settle(&*self.shared, now);
     }
 
-    /// Takes `events` of each limit, or says when that may be tried again.
+    /// Charges `events` to each limit, or returns the time to try again.
     pub(super) fn spend(&self, bounds: &[Bound], events: u32, now: Instant) -> Result<(), Instant> {
         if bounds.is_empty() {
             return Ok(());
@@ -273,7 +277,8 @@ impl Book {
                     busy_until: None,
                 };
                 let share = self.shared.share(bound, wish, now);
-                // Who shares with others has to say again and again that it wants more.
+                // A node that shares the limit with others must keep renewing its demand for a
+                // larger share.
                 let alone = share.units >= bound.units;
                 return Err(if alone { when } else { when.min(now + SAY_AGAIN) });
             }
@@ -288,7 +293,7 @@ impl Book {
         Ok(())
     }
 
-    /// Takes back `events` that were spent and did not happen.
+    /// Refunds `events` that were charged but did not happen.
     pub(super) fn give_back(&self, bounds: &[Bound], events: u32) {
         if bounds.is_empty() {
             return;
@@ -296,16 +301,17 @@ impl Book {
         let now = convoy_base::clock::monotonic();
         let mut lines = self.lines.lock();
         for bound in bounds {
-            // One that is forgotten owed nothing.
+            // A rate limiter that has been dropped had no debt to refund.
             let Some(paced) = lines.paces.get_mut(&bound.key) else { continue };
             paced.pace.give_back(events);
             paced.events = paced.events.saturating_sub(u64::from(events));
-            // Else another node would wait until it is paid for.
+            // Report the refund; otherwise another node would wait until the original charge had
+            // been paid off.
             self.shared.share(bound, paced.usage(bound, now), now);
         }
     }
 
-    /// Does what changed shares ask for.
+    /// Applies changed shares to all limits and drops unused entries.
     pub(super) fn settle(&self, now: Instant) {
         let mut lines = self.lines.lock();
         for places in lines.places.values_mut() {
@@ -317,7 +323,7 @@ impl Book {
         lines.paces.retain(|_, paced| in_use(paced));
     }
 
-    /// Looks at one limit anew.
+    /// Re-evaluates one connection limit.
     pub(super) fn look(&self, key: &Key, now: Instant) {
         if let Some(places) = self.lines.lock().places.get_mut(key) {
             places.settle(&*self.shared, now);
@@ -326,7 +332,7 @@ impl Book {
 }
 
 impl Place {
-    /// Looks at the limit anew: whoever has to go knows it then.
+    /// Re-evaluates this slot's limit, preempting any connections that now exceed it.
     pub(super) fn look(&self, now: Instant) {
         self.book.look(&self.key, now);
     }
@@ -337,7 +343,7 @@ impl Place {
 }
 
 impl Lines {
-    /// For a connection: each comes after all before it.
+    /// Allocates the next connection sequence number.
     fn number(&mut self) -> u64 {
         self.next += 1;
         self.next
@@ -360,14 +366,15 @@ impl Lines {
         self.places(bound).settle(shared, now)
     }
 
-    /// Notes that somebody looks again soon: without that, no other node would give anything away.
+    /// Records demand from a caller that will retry soon. Without that, no other node would give up
+    /// part of its share.
     fn refuse(&mut self, bound: &Bound, shared: &dyn Shared, now: Instant) {
         let places = self.places(bound);
         places.refused_until = Some(now + WISH);
         places.share(shared, now);
     }
 
-    /// May an event of this limit go now? Else when.
+    /// Checks whether the rate limit allows an event now. If not, returns the time to try again.
     fn ready(&mut self, bound: &Bound, shared: &dyn Shared, now: Instant) -> Result<(), Instant> {
         let known = self.paces.get_mut(&bound.key);
         let need = known.map_or(0, |paced| paced.need(bound, now));

@@ -1,4 +1,5 @@
-//! Bytes that are counted before a message goes, and stay counted if it is delivered.
+//! Data volume charges: bytes are charged before a message is sent, and refunded unless it is
+//! delivered.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,11 +8,12 @@ use std::time::Duration;
 use super::key::Bound;
 use super::usage::Book;
 
-/// Who waits for others to be paid for looks again after this time: what they gave back, nobody tells.
+/// Polling interval for a queue that waits on a volume limit. Polling is needed because refunds
+/// send no notification.
 pub(crate) const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
-/// The bytes of a message on its way, under limits on the volume of what is delivered. Unless it is
-/// delivered they are given back when this is dropped.
+/// The bytes of a message in flight, charged to data volume limits. They are refunded on drop
+/// unless the message was delivered.
 #[derive(Debug)]
 pub(crate) struct Volume {
     book: Arc<Book>,
@@ -21,12 +23,12 @@ pub(crate) struct Volume {
 }
 
 impl Volume {
-    /// `bytes` were counted under each of `bounds`.
+    /// Records that `bytes` have been charged to each of `bounds`.
     pub(super) const fn new(book: Arc<Book>, bounds: Vec<Bound>, bytes: u32) -> Self {
         Self { book, bounds, bytes, is_delivered: AtomicBool::new(false) }
     }
 
-    /// The message was delivered.
+    /// Keeps the charge, because the message was delivered.
     pub(crate) fn keep(&self) {
         self.is_delivered.store(true, Ordering::Relaxed);
     }

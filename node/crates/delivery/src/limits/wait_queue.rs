@@ -1,7 +1,8 @@
-//! Who has a place of a limit on connections, who waits for one, and who gives way to whom.
+//! The priority wait queue of a connection limit: tracks slot holders and waiters, and decides
+//! which holder is preempted.
 //!
-//! A free place goes to the highest priority, and among equals to who waits longest. Somebody who
-//! waits makes one of those end that have a lower priority and may be interrupted.
+//! A free slot goes to the waiter with the highest priority, in FIFO order among equals. Each
+//! waiter preempts one interruptible holder of lower priority.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -14,10 +15,10 @@ use tokio::sync::oneshot;
 
 use super::preempt::{Recall, Stage};
 
-/// Who gives its place up first: those that may be interrupted, of these the lowest priority, and
-/// of equals who came last.
+/// Sort key for preemption: interruptible holders first, then the lowest priority, then the newest
+/// connection.
 type Leaving = (bool, u8, Reverse<u64>);
-/// Who gets a place first.
+/// Sort key for granting slots: the highest priority first, then the oldest request.
 type Entering = (Reverse<u8>, u64);
 
 fn leaving(number: u64, priority: Priority) -> Leaving {
@@ -36,15 +37,16 @@ struct Waiter {
 }
 
 impl Waiter {
-    /// How many are to make room: another one for each second in which nobody did. The first may
-    /// have a long message, or a server that does not answer.
+    /// How many holders this waiter preempts: one, plus one for every second it has waited. The
+    /// first may be stuck on a large message or an unresponsive server.
     fn asks(&self, now: Instant) -> usize {
         let waited_s = now.saturating_duration_since(self.since).as_secs();
         usize::try_from(waited_s).unwrap_or(usize::MAX).saturating_add(1)
     }
 }
 
-/// All connections under one limit. Each has a number that grows in the order of their coming.
+/// The holders and waiters of one limit. Each has a sequence number that increases in order of
+/// arrival.
 #[derive(Debug, Default)]
 pub(super) struct Line {
     taken: BTreeMap<Leaving, Arc<Recall>>,
@@ -52,22 +54,22 @@ pub(super) struct Line {
 }
 
 impl Line {
-    /// How many have a place.
+    /// The number of slots in use.
     pub(super) fn taken(&self) -> u64 {
         self.taken.len() as u64
     }
 
-    /// How many wait for one.
+    /// The number of waiters.
     pub(super) fn waiting(&self) -> u64 {
         self.waiting.len() as u64
     }
 
-    /// Takes a place, which must be free.
+    /// Takes a slot, which must be free.
     pub(super) fn enter(&mut self, number: u64, recall: &Arc<Recall>) {
         self.taken.insert(leaving(number, recall.priority), Arc::clone(recall));
     }
 
-    /// Waits for a place. What is given resolves once it is taken.
+    /// Joins the wait queue. The returned receiver resolves when the slot is granted.
     pub(super) fn wait(
         &mut self,
         number: u64,
@@ -80,15 +82,15 @@ impl Line {
         told
     }
 
-    /// Gives a place back, or does not wait for one any more.
+    /// Releases a slot, or cancels the wait for one.
     pub(super) fn leave(&mut self, number: u64, priority: Priority) {
         if self.taken.remove(&leaving(number, priority)).is_none() {
             self.waiting.remove(&entering(number, priority));
         }
     }
 
-    /// Gives free places away, and asks for others back: what is beyond `units` after the current
-    /// message, what is beyond `held` at once. True when somebody has got a place.
+    /// Grants free slots and preempts excess holders: those beyond `units` close after their
+    /// current message, those beyond `held` immediately. Returns true if any slot was granted.
     pub(super) fn settle(&mut self, units: u64, held: u64, now: Instant) -> bool {
         let surplus = self.beyond(units);
         for (count, stage) in [(surplus, Stage::Finish), (self.beyond(held), Stage::Stop)] {
@@ -108,7 +110,7 @@ impl Line {
         while self.taken() < units
             && let Some(((_, number), Waiter { recall, turn, .. })) = self.waiting.pop_first()
         {
-            // Who does not listen any more is about to leave.
+            // A waiter whose receiver is gone is about to cancel, so skip it.
             if turn.send(()).is_ok() {
                 self.enter(number, &recall);
             }
@@ -116,8 +118,9 @@ impl Line {
         self.taken() > before
     }
 
-    /// Has connections end for those that wait with a higher priority. Who has been asked already is
-    /// asked again first, so that no more end than are needed. The first `surplus` make no room.
+    /// Preempts holders in favour of higher-priority waiters. Holders are always picked in the same
+    /// order, so repeated calls preempt no more than needed. The first `surplus` holders are
+    /// skipped, since closing them frees no slot.
     fn press(&self, surplus: usize, now: Instant) {
         let wanted = self.waiting.iter();
         let wanted = wanted.flat_map(|((level, _), waiter)| repeat_n(level.0, waiter.asks(now)));

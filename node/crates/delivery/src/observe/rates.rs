@@ -1,4 +1,5 @@
-//! What became of recipients in the last minutes, by queue, in bounded memory.
+//! Sliding-window counts of recipient outcomes per queue over the last few minutes, in bounded
+//! memory.
 
 use std::collections::HashMap;
 
@@ -7,17 +8,17 @@ use convoy_base::id::QueueName;
 use convoy_message::Outcomes;
 use convoy_message::attempt_stats::LATELY;
 
-/// Parts of the time that is remembered; the oldest one goes when a new one begins.
+/// Number of time slots in the window. The oldest slot is dropped when a new one starts.
 const SLOTS: usize = 30;
-/// Queues that are counted by name; those that come later are counted as `*/VMTA`.
+/// Maximum number of queues counted individually. Further queues are counted under `*/VMTA`.
 const QUEUES_MAX: usize = 2000;
 
-/// The counts of this node.
+/// This node's recent outcome counts, per queue.
 #[derive(Debug, Default)]
 pub(crate) struct Flow {
     began: Option<Instant>,
     queues: HashMap<QueueName, Ring>,
-    /// The slot in which quiet queues were last looked for.
+    /// The time slot in which inactive queues were last evicted.
     swept: u64,
 }
 
@@ -32,7 +33,7 @@ impl Flow {
         self.queues.entry(name).or_default().add(slot, outcomes);
     }
 
-    /// Queues with what became of their recipients within [`LATELY`].
+    /// The outcome counts of each queue that was active within [`LATELY`].
     pub(crate) fn lately(&mut self, now: Instant) -> Vec<(QueueName, Outcomes)> {
         let slot = self.slot(now);
         let sums = self.queues.iter().map(|(queue, ring)| (queue, ring.sum(slot)));
@@ -40,7 +41,7 @@ impl Flow {
         busy.map(|(queue, sum)| (queue.clone(), sum)).collect()
     }
 
-    /// Slots since the first time that anybody asked.
+    /// The number of the time slot for `now`, counted from the first call.
     fn slot(&mut self, now: Instant) -> u64 {
         let began = *self.began.get_or_insert(now);
         now.saturating_duration_since(began).as_secs() / (LATELY.as_secs() / SLOTS as u64)
@@ -55,17 +56,17 @@ impl Flow {
     }
 }
 
-/// The last slots of a queue.
+/// A ring buffer of one queue's time slots.
 #[derive(Debug, Default)]
 struct Ring {
-    /// The newest one in which something happened.
+    /// The most recent slot that has any counts.
     last: u64,
     slots: [Outcomes; SLOTS],
 }
 
 impl Ring {
     fn add(&mut self, slot: u64, outcomes: Outcomes) {
-        // What is left of an earlier round.
+        // Clear the counts left over from the previous pass around the ring.
         for passed in (self.last + 1..=slot).rev().take(SLOTS) {
             self.slots[place(passed)] = Outcomes::default();
         }
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn five_minutes_are_remembered() {
+    fn counts_cover_the_last_five_minutes() {
         let (mut flow, start) = (Flow::default(), monotonic());
         let at = |second| start + Duration::from_secs(second);
         let delivered = |flow: &mut Flow, second| {
@@ -110,7 +111,7 @@ mod tests {
         for (second, expected) in [(999, 300), (1000, 290), (1150, 140), (1289, 10), (1290, 0)] {
             assert_eq!(delivered(&mut flow, second), expected, "{second}");
         }
-        // A long pause leaves nothing of the round before.
+        // After a long gap, no counts remain from the previous pass around the ring.
         flow.add(at(5000), &queue("a.example"), ONE);
         assert_eq!(flow.lately(at(5000)), [(queue("a.example"), ONE)]);
     }
@@ -126,7 +127,7 @@ mod tests {
             found.map(|(name, outcomes)| (name.vmta, outcomes.delivered))
         };
         assert_eq!(others(&mut flow, start), Some(("v".to_owned(), 5)));
-        // Quiet ones make room.
+        // Inactive queues are evicted to make space.
         let later = start + LATELY;
         flow.add(later, &queue("new.example/v"), ONE);
         assert_eq!(flow.lately(later), [(queue("new.example/v"), ONE)]);

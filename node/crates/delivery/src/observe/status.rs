@@ -1,5 +1,5 @@
-//! What operators see of delivery: figures of the node, and per queue its connections, its last
-//! error and a few recent events.
+//! Delivery status for operators: the node's counters and, for each queue, its connections, last
+//! error and recent events.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,21 +18,23 @@ use parking_lot::Mutex;
 
 use super::rates::Flow;
 
-/// Events kept per queue at most, whatever `max-events-recorded` says.
+/// Hard limit on events kept per queue, regardless of `max-events-recorded`.
 const EVENTS_MAX: usize = 1000;
-/// Events of recipients that have places of their own (`track-recipient-events`).
+/// Recipient events kept per queue when `track-recipient-events` gives them a separate quota.
 pub(crate) const RECIPIENT_EVENTS_MAX: usize = 50;
-/// Events kept in all. Beyond them each queue that has a new one keeps few.
+/// Limit on events over all queues. Above it, a queue that gets a new event is trimmed to its last
+/// few.
 const ALL_EVENTS_MAX: usize = 200_000;
 const EVENTS_FEW: usize = 10;
-/// Queues about which something is kept.
+/// Maximum number of queues whose status is kept.
 const QUEUES_MAX: usize = 10_000;
-/// An event that was told in more words this long ago is not told again.
+/// A failure is not added as an event if the previous event contains the same text and is more
+/// recent than this.
 const JUST_NOW: Duration = Duration::from_secs(1);
-/// Characters of an event's text.
+/// Maximum length of an event's text, in characters.
 const TEXT_MAX: usize = 500;
 
-/// Figures of the node since its start.
+/// Delivery counters of this node since startup.
 #[derive(Debug, Default)]
 pub struct Counters {
     connections: AtomicU64,
@@ -45,66 +47,67 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// Outbound connections that are open.
+    /// The number of open outbound connections.
     #[must_use]
     pub fn connections(&self) -> u64 {
         self.connections.load(Ordering::Relaxed)
     }
 
-    /// Most of them at once, since the start or [`Self::reset_top`].
+    /// The peak number of open connections since startup or the last [`Self::reset_top`].
     #[must_use]
     pub fn connections_top(&self) -> u64 {
         self.connections_top.load(Ordering::Relaxed)
     }
 
-    /// Lets the top begin again at the present number.
+    /// Resets the peak to the current number of connections.
     pub fn reset_top(&self) {
         self.connections_top.store(self.connections(), Ordering::Relaxed);
     }
 
-    /// Delivered recipients, messages (transactions) and bytes of these.
+    /// The number of recipients, messages (transactions) and bytes delivered.
     #[must_use]
     pub fn delivered(&self) -> (u64, u64, u64) {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         (read(&self.recipients), read(&self.messages), read(&self.bytes))
     }
 
-    /// What came of attempts.
+    /// Counts of delivery attempts by result.
     #[must_use]
     pub fn attempts(&self) -> Attempts {
         *self.attempts.lock()
     }
 
-    /// What became of recipients within [`crate::message::attempts::LATELY`], by queue.
+    /// Recipient outcomes per queue within the last [`crate::message::attempts::LATELY`].
     #[must_use]
     pub fn lately(&self) -> Vec<(QueueName, Outcomes)> {
         self.flow.lock().lately(monotonic())
     }
 
-    /// Counts what became of recipients of a queue.
+    /// Adds recipient outcomes to a queue's recent counts.
     pub(crate) fn count(&self, queue: &QueueName, outcomes: Outcomes) {
         if outcomes != Outcomes::default() {
             self.flow.lock().add(monotonic(), queue, outcomes);
         }
     }
 
-    /// Counts the recipients of a report whose attempt, or whose time, ended without a delivery.
+    /// Counts the recipients in `report` that were deferred by an attempt, bounced or expired.
     pub(crate) fn count_failures(&self, report: &Report) {
         let mut attempts = self.attempts.lock();
         for result in &report.results {
-            // Who was moved, or only has to wait longer, was not refused.
+            // A recipient that was only moved or rescheduled does not count as a failure.
             if result.counts_as_attempt || result.outcome.class == Class::Bounced {
                 attempts.fail(&result.outcome);
             }
         }
     }
 
-    /// Counts recipients that were held because their result could not be recorded.
+    /// Counts recipients that were put on hold because their result could not be committed.
     pub(crate) fn count_unrecorded(&self, recipients: usize) {
         self.attempts.lock().unrecorded += recipients as u64;
     }
 
-    /// Counts recipients of a message of so many bytes that was received so long ago.
+    /// Counts the delivery of a message of `bytes` bytes to `recipients` recipients; `after` is the
+    /// time since it was received.
     pub(crate) fn count_delivery(&self, recipients: usize, bytes: usize, after: Duration) {
         if recipients > 0 {
             self.attempts.lock().deliver(recipients as u64, after);
@@ -115,20 +118,20 @@ impl Counters {
     }
 }
 
-/// All queues that delivery knows something about.
+/// The status of every queue that delivery has worked on, plus the node's counters.
 #[derive(Debug)]
 pub(crate) struct Board {
-    /// Says how many events a queue keeps.
+    /// Determines how many events each queue keeps.
     config: Arc<ArcSwap<Config>>,
     known: Mutex<Known>,
-    /// Figures of the node.
+    /// The node's delivery counters.
     pub(crate) counters: Counters,
 }
 
 #[derive(Debug, Default)]
 struct Known {
     queues: HashMap<QueueName, Activity>,
-    /// Events of all queues.
+    /// The total number of events over all queues.
     events: usize,
 }
 
@@ -137,7 +140,7 @@ impl Board {
         Self { config, known: Mutex::default(), counters: Counters::default() }
     }
 
-    /// A copy of all that is known.
+    /// A snapshot of the status of all queues.
     pub(crate) fn activity(&self) -> HashMap<QueueName, Activity> {
         self.known.lock().queues.clone()
     }
@@ -153,7 +156,7 @@ impl Board {
         self.change(queue, |a| a.connections = a.connections.saturating_sub(1));
     }
 
-    /// The queue's hosts can be reached.
+    /// Records that the queue's hosts are reachable, clearing its last error and retry time.
     pub(crate) fn reached(&self, queue: &QueueName) {
         if let Some(activity) = self.known.lock().queues.get_mut(queue) {
             activity.retry_at = None;
@@ -161,7 +164,7 @@ impl Board {
         }
     }
 
-    /// The queue cannot be worked on before `retry_at`, if that is known.
+    /// Records a failure of the whole queue. `retry_at` is the time of the next attempt, if known.
     pub(crate) fn failed(
         &self,
         queue: &QueueName,
@@ -187,7 +190,7 @@ impl Board {
         self.change(queue, |activity| push(activity, Event { kind, at, text }, recorded));
     }
 
-    /// What is to be kept of a queue's events.
+    /// The queue's settings for keeping events.
     fn recorded(&self, queue: &QueueName) -> RecordedEvents {
         self.config.load().queue(&queue.domain, &queue.vmta).events
     }
@@ -209,7 +212,7 @@ impl Board {
     }
 }
 
-/// Adds an event; the oldest go that are too many.
+/// Appends an event and drops the oldest events that exceed the limit.
 fn push(activity: &mut Activity, event: Event, recorded: RecordedEvents) {
     let RecordedEvents { most, tracks_recipients } = recorded;
     let is_apart = |event: &Event| tracks_recipients && event.kind == EventKind::Recipient;
@@ -228,7 +231,7 @@ fn push(activity: &mut Activity, event: Event, recorded: RecordedEvents) {
     }
 }
 
-/// Makes room: of the queues without connections, those about which nothing was said for longest.
+/// Evicts the half of the queues without connections whose last event is oldest.
 fn forget_half(queues: &mut HashMap<QueueName, Activity>) {
     let last = |activity: &Activity| activity.events.last().map(|event| event.at);
     let idle = |activity: &Activity| activity.connections == 0;
@@ -266,11 +269,11 @@ mod tests {
         assert_eq!(activity.last_error, Some((Timestamp(95_000), "error 19".to_owned())));
         board.event(&queue("b"), EventKind::Queue, Timestamp(0), "refused while connecting");
         board.failed(&queue("b"), Timestamp(10), "refused", None);
-        assert_eq!(board.activity()[&queue("b")].events.len(), 1, "it says the same");
+        assert_eq!(board.activity()[&queue("b")].events.len(), 1, "a duplicate event is not added");
     }
 
     #[test]
-    fn a_queue_keeps_the_events_that_its_settings_ask_for() {
+    fn the_number_of_events_kept_follows_the_settings_of_the_queue() {
         let board = board(
             "<domain few>\n max-events-recorded 2\n</domain>\n\
              <domain none>\n max-events-recorded 0\n</domain>\n\

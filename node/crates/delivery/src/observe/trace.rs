@@ -1,5 +1,5 @@
-//! The dialogue of connections: for the log, as far as the settings of the queue ask for it, and
-//! for operators who wait for the next connection of a queue.
+//! SMTP transcripts of outbound connections. They go to the log, as far as the queue's settings
+//! enable it, and to operators who trace a queue's next connection.
 
 use std::collections::HashMap;
 
@@ -11,22 +11,23 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tracing::info;
 
-/// Lines that wait for a reader; what comes beyond is dropped.
+/// Maximum number of lines buffered per reader. Further lines are dropped.
 const LINES_MAX: usize = 1000;
-/// Readers at once.
+/// Maximum number of waiting readers.
 const READERS_MAX: usize = 64;
 
-/// A line and its time.
+/// A transcript line with its timestamp.
 pub type TraceLine = (Timestamp, String);
 
-/// Operators who wait for connections.
+/// The readers that are waiting to trace a queue's next connection.
 #[derive(Debug, Default)]
 pub(crate) struct Traces {
     waiting: Mutex<HashMap<QueueName, Vec<mpsc::Sender<TraceLine>>>>,
 }
 
 impl Traces {
-    /// The lines of the queue's next connection; none when too many operators wait already.
+    /// Subscribes to the transcript of the queue's next connection. Returns `None` if there are too
+    /// many subscribers.
     pub(crate) fn subscribe(&self, queue: QueueName) -> Option<mpsc::Receiver<TraceLine>> {
         let mut waiting = self.waiting.lock();
         for readers in waiting.values_mut() {
@@ -46,7 +47,7 @@ impl Traces {
     }
 }
 
-/// What a line is about.
+/// The category of a transcript line, which selects the directive that enables logging it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum About {
     Connection,
@@ -55,7 +56,7 @@ pub(crate) enum About {
     Tls,
 }
 
-/// Where the lines of one connection go.
+/// Writes the transcript of one connection to the log and to its subscribers.
 #[derive(Debug)]
 pub(crate) struct Dialogue {
     number: u64,
@@ -67,7 +68,7 @@ pub(crate) struct Dialogue {
 }
 
 impl Dialogue {
-    /// For connection `number`; it answers the operators who wait.
+    /// Creates the transcript of connection `number`, attaching the queue's waiting subscribers.
     pub(crate) fn new(
         traces: &Traces,
         queue: &QueueName,
@@ -84,7 +85,7 @@ impl Dialogue {
         }
     }
 
-    /// For one reader, and not for the log.
+    /// Creates a transcript that goes to a single reader and is not logged.
     pub(crate) fn to(reader: mpsc::Sender<TraceLine>) -> Self {
         Self {
             number: 0,
@@ -96,12 +97,12 @@ impl Dialogue {
         }
     }
 
-    /// Does anybody want to see commands and replies?
+    /// Whether the log or a subscriber needs commands and replies.
     pub(crate) fn wants_commands(&self) -> bool {
         self.commands || !self.readers.lock().is_empty()
     }
 
-    /// A command or reply; `>>>` is what came, as PowerMTA writes it.
+    /// Writes a command or reply. As in PowerMTA, `>>>` marks received lines and `<<<` sent ones.
     pub(crate) fn line(&self, line: &Line) {
         match line {
             Line::Received(text) => self.say(About::Command, &format!(">>> {text}")),
@@ -126,7 +127,7 @@ impl Dialogue {
         let now = Timestamp::now();
         readers.retain(|reader| !reader.is_closed());
         for reader in readers.iter() {
-            // A reader that is too slow misses lines; delivery does not wait for it.
+            // A slow reader misses lines; delivery never waits for it.
             drop(reader.try_send((now, text.to_owned())));
         }
     }

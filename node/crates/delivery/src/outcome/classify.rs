@@ -1,5 +1,4 @@
-//! What a reply or a failure means: one pure table from the words of the protocol to an
-//! [`Outcome`].
+//! Classification of SMTP replies and failures: pure functions that map each one to an [`Outcome`].
 
 use std::time::Duration;
 
@@ -12,31 +11,34 @@ use convoy_smtp::client::{Answer, Failure, Lack, Phase, Verdict};
 
 use crate::backoff::reply_matcher::Order;
 
-/// What a failure that concerns a queue as a whole does to its messages.
+/// A failure of a whole queue, and its effect on the queue's messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum QueueFailure {
-    /// The queue waits by `retry-after`.
+    /// The queue is retried according to `retry-after`.
     Retry(Outcome),
-    /// No source address exists on a node that is up, or no proxy takes connections: the queue
-    /// waits by `retry-after` or until one does, and each of its messages is told so.
+    /// No source address is on a live node, or no proxy accepts connections. The queue waits for
+    /// `retry-after` or until one is available, and each message gets the reason as its last
+    /// result.
     NoSource(Outcome),
-    /// The queue waits by `retry-after-dns-error`.
+    /// The queue is retried according to `retry-after-dns-error`.
     RetryDns(Outcome),
-    /// A reply asks for it: the queue waits by `retry-after`, although others of its sessions work.
+    /// A reply pattern deferred the queue: it waits for `retry-after` even if its other sessions
+    /// are working.
     Defer(Outcome),
-    /// A reply asks for it: everything bounces, what waits for a later time included.
+    /// A reply pattern bounced the queue: all messages bounce, including those that are not yet
+    /// due.
     BounceQueue(Outcome),
-    /// Messages bounce once they have waited for this long; the others wait by `retry-after`.
+    /// Messages older than `after` bounce; the others are retried according to `retry-after`.
     Bounce {
-        /// What is said about them.
+        /// The outcome for the messages that bounce.
         outcome: Outcome,
-        /// Zero for all.
+        /// The minimum age of a message that bounces; zero bounces all of them.
         after: Duration,
     },
 }
 
 impl QueueFailure {
-    /// Does no message of the queue wait any longer?
+    /// Whether every message bounces, regardless of its age.
     pub(crate) const fn bounces_all(&self) -> bool {
         match self {
             Self::Bounce { after, .. } => after.is_zero(),
@@ -45,12 +47,13 @@ impl QueueFailure {
         }
     }
 
-    /// Did a reply ask for it, whatever else is known of the queue?
+    /// Whether a reply pattern requested this failure, in which case it applies whatever state the
+    /// queue is in.
     pub(crate) const fn is_ordered(&self) -> bool {
         matches!(self, Self::Defer(_) | Self::BounceQueue(_))
     }
 
-    /// The same about another outcome.
+    /// Transforms the outcome, keeping the kind of failure.
     pub(crate) fn map(self, change: impl FnOnce(Outcome) -> Outcome) -> Self {
         match self {
             Self::Retry(outcome) => Self::Retry(change(outcome)),
@@ -62,14 +65,15 @@ impl QueueFailure {
         }
     }
 
-    /// The outcome for messages that wait.
+    /// The temporary (4.x.x) outcome for messages that stay in the queue.
     pub(crate) fn while_waiting(&self) -> Outcome {
         let outcome = self.outcome().clone();
         let Status(_, subject, detail) = outcome.status;
         Outcome { class: Class::Deferred, status: Status(4, subject, detail), ..outcome }
     }
 
-    /// The outcome for a message that has waited for so long, where the failure concerns it alone.
+    /// The outcome for a single message of age `waited`, when the failure affects only that
+    /// message.
     pub(crate) fn for_message(&self, waited: Duration) -> Outcome {
         match self {
             Self::Bounce { outcome, after } if waited >= *after => outcome.clone(),
@@ -94,7 +98,7 @@ impl QueueFailure {
     }
 }
 
-/// An outcome in our own words.
+/// An outcome generated locally, with no SMTP reply.
 pub(crate) fn own(class: Class, status: Status, reason: impl Into<String>) -> Outcome {
     let (reply, mta) = (String::new(), String::new());
     Outcome { class, status, reply, reason: reason.into(), mta }
@@ -111,21 +115,22 @@ pub(crate) fn recipient(verdict: &Verdict, mta: &str, settings: &DomainSettings)
     Outcome { mta: mta.to_owned(), ..outcome }
 }
 
-/// What is said of mail that bounces because of what a server said of other mail.
+/// The reason given for mail that bounces because of a server's reply to another message in its
+/// queue.
 pub(crate) const QUEUE_BOUNCED: &str = "queue bounced";
 
-/// What a pattern makes of the answer that a recipient got.
+/// The effect of a reply pattern on a recipient's result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Ruling {
-    /// What the answer says.
+    /// The reply keeps its normal meaning.
     Stands,
-    /// Nothing: another host is asked.
+    /// The reply is ignored and another host is tried.
     Open,
-    /// It bounces.
+    /// The recipient bounces.
     Bounces(Outcome),
 }
 
-/// Looks the answer of a recipient up in the patterns of its queue.
+/// Matches the reply to a recipient against the queue's reply patterns.
 pub(crate) fn ruling(verdict: &Verdict, patterns: &ReplyPatterns, mta: &str) -> Ruling {
     let (answer, of_rcpt) = match verdict {
         Verdict::Refused { phase, answer } => (answer, *phase == Phase::Rcpt),
@@ -148,7 +153,7 @@ pub(crate) fn ruling(verdict: &Verdict, patterns: &ReplyPatterns, mta: &str) -> 
     }
 }
 
-/// What a reply with a pattern asks of a session does to the host or the queue.
+/// The failure of the host or queue that results from a matched reply pattern.
 pub(crate) fn ordered(order: &Order, mta: &str) -> QueueFailure {
     let outcome = |class, what| {
         let reason = format!("{what} by {}", order.by);
@@ -161,7 +166,7 @@ pub(crate) fn ordered(order: &Order, mta: &str) -> QueueFailure {
     }
 }
 
-/// What it does to a host that it takes mail only in TLS, and TLS fails.
+/// The failure for a host that refuses plaintext mail after TLS with it has failed.
 pub(crate) fn refused_in_clear(answer: &Answer, mta: &str) -> QueueFailure {
     let reason = "TLS with it has failed".to_owned();
     let outcome = Outcome { mta: mta.to_owned(), reason, ..replied(Class::Deferred, answer) };
@@ -204,7 +209,7 @@ fn lacking(lack: Lack) -> Outcome {
     own(Class::Bounced, status, reason)
 }
 
-/// A session that failed before the server decided.
+/// The outcome when the session failed before the server accepted or rejected the message.
 fn broken(failure: &Failure, settings: &DomainSettings) -> Outcome {
     match failure {
         Failure::TimedOut(Phase::End) if settings.assume_delivery_upon_data_termination_timeout => {
@@ -237,7 +242,7 @@ fn service_closed(answer: &Answer) -> Outcome {
     Outcome { status, ..outcome }
 }
 
-/// A session that failed before it could take a message.
+/// Classifies a session that failed before it was ready to send a message.
 pub(crate) fn session(failure: &Failure, mta: &str, settings: &DomainSettings) -> QueueFailure {
     let deferred = |status| own(Class::Deferred, status, failure.to_string());
     let outcome = match failure {
@@ -262,9 +267,10 @@ pub(crate) fn session(failure: &Failure, mta: &str, settings: &DomainSettings) -
     QueueFailure::Retry(Outcome { mta: mta.to_owned(), ..outcome })
 }
 
-/// Where a connection has been good for other messages, does its failure say nothing about this one? So it
-/// is as long as the message has hardly begun. And once an answer is out of place, nobody knows any more
-/// which one is for what.
+/// Whether a failure on a connection that has already carried other messages is a failure of the
+/// connection only, and says nothing about this message. That is the case before the transaction
+/// gets past MAIL, and after an out-of-sequence reply, when replies can no longer be matched to
+/// commands.
 pub(crate) const fn ends_connection(failure: &Failure) -> bool {
     match failure {
         Failure::ServiceClosed { phase, .. }
@@ -281,10 +287,10 @@ pub(crate) const fn ends_connection(failure: &Failure) -> bool {
     }
 }
 
-/// The text that a domain that does not exist has in PowerMTA's rows.
+/// The text that PowerMTA's accounting records use for a nonexistent domain.
 pub(crate) const NO_SUCH_DOMAIN: &str = "no such domain";
 
-/// There is nowhere to go.
+/// Classifies a failure to find a route to the domain.
 pub(crate) fn route(error: &RouteError, settings: &DomainSettings) -> QueueFailure {
     let bounce = |status, reason: &str, after| {
         let outcome = own(Class::Bounced, status, reason);
@@ -308,9 +314,9 @@ pub(crate) fn route(error: &RouteError, settings: &DomainSettings) -> QueueFailu
     }
 }
 
-/// A message that has waited for `bounce-after`: the last result stays, with its status. That says that
-/// sending to the recipient may work another time (RFC 3463 2), and whoever takes addresses off lists
-/// goes by it.
+/// The bounce outcome for a message that has reached `bounce-after`. It keeps the last result and
+/// its 4.x.x status, which says that later mail to the recipient may succeed (RFC 3463 2);
+/// list-cleaning software relies on that.
 pub(crate) fn expired(last: Option<&Outcome>) -> Outcome {
     match last {
         Some(last) if !last.reply.is_empty() || !last.reason.is_empty() => {
@@ -321,10 +327,10 @@ pub(crate) fn expired(last: Option<&Outcome>) -> Outcome {
     }
 }
 
-/// Does a failed session mean that the server's TLS is broken? So it is while STARTTLS was waited for;
-/// and when the server is gone before it has said anything `in_tls`. Under TLS 1.3 that is how it
-/// refuses the client's certificate, or that there is none: for the client, the handshake was over by
-/// then (RFC 8446 4.4.2.4).
+/// Whether a session failure means that the server's TLS is broken. That is the case for a failure
+/// while waiting for the reply to STARTTLS, and if the server disconnects before its first reply
+/// inside TLS (`in_tls`). A TLS 1.3 server rejects a bad or missing client certificate in that way,
+/// after the client considers the handshake complete (RFC 8446 4.4.2.4).
 pub(crate) const fn breaks_tls(failure: &Failure, in_tls: bool) -> bool {
     match failure {
         Failure::Closed { phase: Phase::Hello, .. } => in_tls,

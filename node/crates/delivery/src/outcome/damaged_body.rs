@@ -1,7 +1,7 @@
-//! Messages whose body cannot be read from the spool.
+//! Handling of messages whose body cannot be read from the spool.
 //!
-//! While another replica may have a good copy, the recipients are deferred. When none exists, they
-//! bounce. Neither says anything about the destination, so its queue goes on as before.
+//! The recipients are deferred while another replica may have an intact copy, and bounce when none
+//! exists. Neither case is the destination's fault, so the queue keeps running.
 
 use std::time::Duration;
 
@@ -15,17 +15,18 @@ use super::results::{Pending, Results};
 
 const LOST: &str = "message body is damaged in the spool";
 const UNAVAILABLE: &str = "message body is damaged on this node; waiting for another replica";
-/// A repair usually takes less than this.
+/// Delay before the first retry. A repair usually takes less than this.
 const FIRST_WAIT: Duration = Duration::from_secs(5);
-/// Between further looks at the body.
+/// Delay before each later attempt to read the body.
 const LATER_WAIT: Duration = Duration::from_secs(30);
 
-/// Is this the outcome of a [`BodyFault`]?
+/// Whether `outcome` was caused by a [`BodyFault`].
 pub(crate) fn is_cause_of(outcome: &Outcome) -> bool {
     outcome.reply.is_empty() && [LOST, UNAVAILABLE].contains(&outcome.reason.as_str())
 }
 
-/// The results for `recipients`. The body of `attempt` is empty, so a DSN returns no content.
+/// Builds the results for `recipients`. The body in `attempt` is empty, so a DSN returns no
+/// content.
 pub(crate) fn results<'a>(
     attempt: &Attempt<'a>,
     recipients: impl Iterator<Item = &'a Waiting>,
@@ -46,7 +47,8 @@ pub(crate) fn results<'a>(
     }
 }
 
-/// A deferral that bypasses the retry schedule: it is no attempt, and it never expires a recipient.
+/// A deferral that bypasses the retry schedule: it does not count as an attempt and never expires
+/// the recipient.
 fn defer<'a>(attempt: &Attempt<'_>, waiting: &'a Waiting) -> Pending<'a> {
     let outcome = classify::own(Class::Deferred, Status(4, 3, 0), UNAVAILABLE);
     let is_first = waiting.last.as_ref() != Some(&outcome);

@@ -1,8 +1,9 @@
-//! Holds recipients whose result cannot be recorded, so that they are not sent again and again.
+//! Puts recipients on hold when their result cannot be committed, so that they are not sent
+//! repeatedly.
 //!
-//! This happens when the queue refuses a report as too large, and when [`MAX_UNKNOWN_ATTEMPTS`]
-//! attempts have ended without a recorded result, whatever the cause. An operator releases or
-//! deletes the recipients.
+//! This happens when the queue rejects a result as too large, and when [`MAX_UNKNOWN_ATTEMPTS`]
+//! attempts have ended without a committed result for any reason. An operator must then release or
+//! delete the recipients.
 
 use std::collections::HashMap;
 
@@ -17,18 +18,18 @@ use crate::context::Environment;
 use crate::destination::claims::Key;
 use crate::session::until_recorded;
 
-/// A recipient is held after so many attempts with an unknown result.
+/// A recipient is put on hold after this many attempts with an unknown result.
 pub(crate) const MAX_UNKNOWN_ATTEMPTS: u32 = 5;
-/// Recipients that [`UnknownAttempts`] remembers; with more, it starts over.
+/// Maximum number of recipients in [`UnknownAttempts`]. The map is cleared when it is full.
 const MAX_REMEMBERED: usize = 20_000;
 
-/// The attempts with an unknown result that this node has seen since its start. At cluster level 1
-/// the queue stores only the last one of a recipient, and no count.
+/// Counts the attempts with an unknown result that this node has seen since startup. At cluster
+/// level 1 the queue stores only a recipient's last such attempt, without a count.
 #[derive(Debug, Default)]
 pub(crate) struct UnknownAttempts(Mutex<HashMap<Key, (UnknownAttempt, u32)>>);
 
 impl UnknownAttempts {
-    /// Must this recipient be held instead of being sent once more?
+    /// Whether the recipient must be put on hold instead of being sent again.
     pub(crate) fn are_too_many(&self, message: Locator, waiting: &Waiting) -> bool {
         let Some(attempt) = waiting.unknown else { return false };
         let (key, mut seen) = ((message, waiting.recipient), self.0.lock());
@@ -43,7 +44,8 @@ impl UnknownAttempts {
     }
 }
 
-/// Holds recipients with too many unknown results. False if this node can no longer record that.
+/// Puts recipients with too many unknown results on hold. Returns false if this node can no longer
+/// commit the hold.
 pub(crate) async fn after_unknown_results(
     env: &Environment,
     term: u64,
@@ -54,7 +56,8 @@ pub(crate) async fn after_unknown_results(
         "held: the results of {MAX_UNKNOWN_ATTEMPTS} or more attempts could not be recorded; the \
          recipient may have received the message each time"
     );
-    // It counts as an attempt, so that a late mark for an earlier one is ignored after a release.
+    // Count the hold as an attempt, so that a late mark for an earlier attempt is ignored after a
+    // release.
     let result = |waiting: &Waiting| RecipientResult {
         counts_as_attempt: true,
         ..held(waiting.recipient, reason.clone())
@@ -62,7 +65,7 @@ pub(crate) async fn after_unknown_results(
     hold(env, term, Some(id), &Report::of(locator, recipients.iter().map(result).collect())).await
 }
 
-/// Holds the recipients of a report that the queue has refused as too large.
+/// Puts the recipients of a result that the queue rejected as too large on hold.
 pub(crate) async fn after_refusal(env: &Environment, term: u64, refused: &Report) -> bool {
     let result = |result: &RecipientResult| {
         let status = result.outcome.status;

@@ -1,8 +1,8 @@
-//! Transactions that have begun and are not reported yet, by group.
+//! Tracks transactions in flight (started but not yet committed), per Raft group.
 //!
-//! A hand-over waits for them, since whoever leads next would send their messages once more. One
-//! that has not come to its final dot can be called off: its server takes nothing then, and the
-//! next leader sends the message.
+//! A leadership transfer waits for them, because the next leader would otherwise send their
+//! messages again. A transaction that has not sent its final dot can be cancelled: the server then
+//! accepts nothing, and the next leader sends the message.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use convoy_base::id::GroupId;
 use parking_lot::Mutex;
 
-/// All transactions of a node; as many as there are sessions.
+/// All transactions in flight on this node. The number of sessions bounds their count.
 #[derive(Debug, Default)]
 pub(crate) struct UnderWay {
     state: Mutex<State>,
@@ -24,16 +24,16 @@ struct State {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Before its final dot.
+    /// The transaction has not sent its final dot.
     Begun,
-    /// It must not send its final dot.
+    /// The transaction was cancelled and must not send its final dot.
     CalledOff,
-    /// Its end is waited for: from its final dot on, the server may have the message. Under
-    /// `allow-cancel-during-transfer no` that holds from its beginning.
+    /// The transaction must be allowed to finish, because the server may have the message after the
+    /// final dot. With `allow-cancel-during-transfer no`, this applies from its start.
     Finishing,
 }
 
-/// A transaction; over when it is dropped.
+/// Registers a transaction as in flight until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Transaction {
     all: Arc<UnderWay>,
@@ -41,7 +41,7 @@ pub(crate) struct Transaction {
 }
 
 impl UnderWay {
-    /// A transaction begins.
+    /// Registers a new transaction.
     pub(crate) fn begin(self: &Arc<Self>, group: GroupId) -> Transaction {
         let mut state = self.state.lock();
         let number = state.next;
@@ -50,18 +50,18 @@ impl UnderWay {
         Transaction { all: Arc::clone(self), number }
     }
 
-    /// Is a transaction of this group under way?
+    /// Whether `group` has a transaction in flight.
     pub(crate) fn any_of(&self, group: GroupId) -> bool {
         self.state.lock().transactions.values().any(|(of, _)| *of == group)
     }
 
-    /// Is there one whose end is waited for?
+    /// Whether `group` has a transaction that can no longer be cancelled.
     pub(crate) fn any_finishing(&self, group: GroupId) -> bool {
         let finishing = (group, Stage::Finishing);
         self.state.lock().transactions.values().any(|one| *one == finishing)
     }
 
-    /// Calls off the others; gives their number.
+    /// Cancels the group's transactions that can still be cancelled, and returns their number.
     pub(crate) fn call_off(&self, group: GroupId) -> usize {
         let mut state = self.state.lock();
         let begun = state.transactions.values_mut().filter(|one| **one == (group, Stage::Begun));
@@ -70,7 +70,8 @@ impl UnderWay {
 }
 
 impl Transaction {
-    /// Its end has to be waited for now. False when it was called off, and must not come to one.
+    /// Makes the transaction uncancellable. Returns false if it was already cancelled and must not
+    /// be completed.
     #[must_use]
     pub(crate) fn finish(&self) -> bool {
         let mut state = self.all.state.lock();
@@ -95,13 +96,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_before_its_final_dot_is_called_off_and_one_behind_it_is_waited_for() {
+    fn only_transactions_before_their_final_dot_are_cancelled() {
         let all = Arc::new(UnderWay::default());
         let (mine, other) = (GroupId(2), GroupId(3));
         let (early, late, elsewhere) = (all.begin(mine), all.begin(mine), all.begin(other));
         assert!(late.finish());
         assert_eq!(all.call_off(mine), 1);
-        assert!(!early.finish(), "it may have been sent by another node meanwhile");
+        assert!(!early.finish(), "another node may have sent the message meanwhile");
         assert!(late.finish() && elsewhere.finish());
         assert!(all.any_of(mine) && all.any_finishing(mine));
         drop(late);
@@ -109,6 +110,6 @@ mod tests {
         drop(early);
         assert!(!all.any_of(mine) && all.any_finishing(other));
         let again = all.begin(mine);
-        assert!(again.finish(), "what begins later is not called off");
+        assert!(again.finish(), "a transaction started later is not cancelled");
     }
 }

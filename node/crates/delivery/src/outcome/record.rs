@@ -1,4 +1,4 @@
-//! Accounting rows of attempts.
+//! Builds the accounting records of delivery attempts.
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
@@ -14,30 +14,30 @@ use convoy_tls::policy::Situation;
 use super::classify::{NO_SUCH_DOMAIN, QUEUE_BOUNCED};
 use super::damaged_body;
 
-/// The way that an attempt took.
+/// The connection details of a delivery attempt.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Path {
-    /// `smtp`, `discard`, `file`, `pipe` or `http-delivery`.
+    /// The delivery type: `smtp`, `discard`, `file`, `pipe` or `http-delivery`.
     pub(crate) dlv_type: &'static str,
-    /// Local address of the connection. Where none came about it is what it was to be made from,
-    /// `0.0.0.0` if that is left to the system, as in PowerMTA's rows.
+    /// The connection's source address. If no connection was made, this is the intended address, or
+    /// `0.0.0.0` if the system would choose it, as in PowerMTA's records.
     pub(crate) source_ip: String,
-    /// Remote address.
+    /// The server's IP address.
     pub(crate) destination_ip: String,
-    /// Extensions that the server offered, comma separated.
+    /// The ESMTP extensions that the server offered, comma separated.
     pub(crate) esmtp: String,
-    /// When the connection was encrypted.
+    /// The TLS protocol and cipher, if the connection was encrypted.
     pub(crate) tls: Option<TlsInfo>,
-    /// What the certificate was worth, or why the connection is in clear; empty before that is
-    /// known.
+    /// The certificate verification result, or the reason for using plaintext. Empty until known.
     pub(crate) verdict: &'static str,
-    /// What decided about encryption. Sessions are shared by messages that ask for more, or less.
+    /// The inputs to the TLS policy decision. Messages on the same connection may have stricter or
+    /// looser requirements.
     pub(crate) situation: Option<Situation>,
-    /// Key exchange group.
+    /// The TLS key exchange group.
     pub(crate) group: &'static str,
-    /// The server passes on requests for delivery reports.
+    /// Whether the server supports the DSN extension and so takes over sending success DSNs.
     pub(crate) passes_dsn: bool,
-    /// The message has reached its destination; nobody delivers it further.
+    /// Whether this is final delivery, as opposed to relaying to another MTA.
     pub(crate) is_final: bool,
 }
 
@@ -47,18 +47,18 @@ pub(crate) struct Attempt<'a> {
     pub(crate) config: &'a Config,
     pub(crate) settings: &'a DomainSettings,
     pub(crate) stored: &'a Stored,
-    /// The message; empty when it could not be loaded.
+    /// The message content; empty if it could not be loaded.
     pub(crate) body: &'a Bytes,
     pub(crate) path: &'a Path,
     pub(crate) now: Timestamp,
 }
 
-/// Is the row written at all?
+/// Whether records of this type are written for the queue.
 pub(crate) fn is_wanted(config: &Config, settings: &DomainSettings, kind: RecordType) -> bool {
     config.wants_records(kind) && !settings.disable_acct_records.contains(&kind)
 }
 
-/// The type of row that an outcome has.
+/// The accounting record type for an outcome.
 const fn kind(outcome: &Outcome) -> RecordType {
     match outcome.class {
         Class::Delivered => RecordType::Delivery,
@@ -67,7 +67,7 @@ const fn kind(outcome: &Outcome) -> RecordType {
     }
 }
 
-/// The row for one recipient as the queue takes it, if some accounting file wants it.
+/// The encoded accounting record for one recipient, or `None` if no accounting file wants it.
 pub(crate) fn of(
     attempt: &Attempt<'_>,
     headers: Option<&Headers<'_>>,
@@ -89,7 +89,7 @@ pub(crate) fn of(
     name_missing_way(&mut record, path, outcome);
     name_bounced_queue(&mut record, outcome);
     if damaged_body::is_cause_of(outcome) {
-        // No pattern may blame the address for a fault of the spool.
+        // Bypass the bounce category patterns, which could blame the address for a spool failure.
         "other".clone_into(&mut record.bounce_cat);
         record.dsn_status = format!("{} (message body damaged)", outcome.status);
     } else if outcome.class != Class::Delivered {
@@ -118,7 +118,8 @@ fn discards_as_bounce(settings: &DomainSettings) -> bool {
     matches!(settings.delivery_type, DeliveryType::Discard { as_bounce: true })
 }
 
-/// PowerMTA's rows tell by the status why there is no way to a domain, and readers look for its words.
+/// Uses PowerMTA's status texts for routing failures, because programs that read the records match
+/// on them.
 fn name_missing_way(record: &mut Record, path: &Path, outcome: &Outcome) {
     let Outcome { status, reply, reason, .. } = outcome;
     if !reply.is_empty() {
@@ -127,27 +128,29 @@ fn name_missing_way(record: &mut Record, path: &Path, outcome: &Outcome) {
     let words = match (status.1, status.2) {
         (1, 2) if reason == NO_SUCH_DOMAIN => "bad destination system: no such domain",
         (4, 4) => "unable to route: no mail hosts for domain",
-        // Name servers may also fail to tell who may send.
+        // 4.4.3 can also come from a failed SPF lookup, in which case a destination address is set.
         (4, 3) if path.destination_ip.is_empty() => "unable to route: dns lookup failure",
         _ => return,
     };
     record.dsn_status = format!("{status} ({words})");
-    // Of a failed lookup there is more to say.
+    // Keep the diagnostic only for DNS failures, where it adds detail.
     if *status != Status(4, 4, 3) {
         record.dsn_diag.clear();
     }
 }
 
-/// PowerMTA's rows tell a reply that was about the queue from one about the recipient.
+/// Marks a reply that bounced the whole queue in PowerMTA's format, to distinguish it from a reply
+/// about this recipient.
 fn name_bounced_queue(record: &mut Record, outcome: &Outcome) {
     if !outcome.reply.is_empty() && outcome.reason.starts_with(QUEUE_BOUNCED) {
         record.dsn_diag = format!("x-pmta;bounce-queue;reply:{}", outcome.reply);
     }
 }
 
-/// Patterns of bounce categories see the bare status, `;` and what the server said. Where none said
-/// anything they see the status alone, as in PowerMTA: in lists that were made for it, words like
-/// `refused` are those of servers. The words of this one count when no pattern knows the status.
+/// The bounce category of an outcome. Patterns are matched against the status, `;` and the server's
+/// reply. Without a reply they see only the status, as in PowerMTA, because lists written for it
+/// expect words like `refused` to come from servers. The local reason is matched only if no pattern
+/// matches the bare status.
 fn category(config: &Config, outcome: &Outcome) -> String {
     let Outcome { status, reply, reason, .. } = outcome;
     let category = if reply.is_empty() {
@@ -180,7 +183,7 @@ fn fill_path(record: &mut Record, path: &Path) {
     }
 }
 
-/// The row for a failure that concerned a whole queue, if some accounting file wants it.
+/// The `tq` record for a failure of a whole queue, or `None` if no accounting file wants it.
 pub(crate) fn of_queue(
     config: &Config,
     settings: &DomainSettings,

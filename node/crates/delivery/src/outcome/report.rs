@@ -1,5 +1,5 @@
-//! What an attempt tells the queue: results with their rows, and the notices that they cause
-//! (RFC 3461 5 and 6).
+//! Builds the delivery results that an attempt commits to the queue, with their accounting records
+//! and DSNs (RFC 3461 5 and 6).
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -25,12 +25,13 @@ use super::retry::{self, Next};
 pub(crate) struct Tried<'a> {
     pub(crate) waiting: &'a Waiting,
     pub(crate) outcome: Outcome,
-    /// The attempt reached the recipient's own transaction.
+    /// Whether this counts as an attempt, which requires that a transaction was tried for the
+    /// recipient.
     pub(crate) counts: bool,
 }
 
-/// The reports of an attempt: one for each kind of notice that it causes, and more where they would
-/// be too large. `jitter` is from 0 to 1.
+/// The reports of an attempt: one per kind of DSN, split further where they would be too large.
+/// `jitter` is between 0 and 1.
 pub(crate) fn reports<'a>(
     attempt: &Attempt<'a>,
     tried: Vec<Tried<'a>>,
@@ -44,11 +45,12 @@ pub(crate) fn reports<'a>(
     Results::new(attempt, tried.into_iter().map(pending).collect())
 }
 
-/// The copy for `bcc-upon-delivery`, one for all to whom the attempt has delivered. There is none of
-/// what this server writes itself, copies above all, and none where only their reader got the message.
+/// The single `bcc-upon-delivery` copy for all recipients that the attempt delivered to. There is
+/// no copy of locally generated mail, such as other copies, or if the BCC address was the only
+/// recipient delivered.
 pub(crate) fn bcc_copy(attempt: &Attempt<'_>, results: &[RecipientResult]) -> Option<Submission> {
     let envelope = &attempt.stored.envelope;
-    // Configurations are checked.
+    // The address was validated when the configuration was loaded.
     let to = Address::parse(attempt.settings.bcc_upon_delivery.as_deref()?).ok()?;
     let mailbox = to.mailbox();
     let is_another = |result: &RecipientResult| {
@@ -59,7 +61,8 @@ pub(crate) fn bcc_copy(attempt: &Attempt<'_>, results: &[RecipientResult]) -> Op
     is_due.then(|| copy(attempt, &to))
 }
 
-/// The message once more. Nobody hears what becomes of it: its sender does not know of it.
+/// A copy of the message addressed to `to`. It generates no DSNs, since the original sender does
+/// not know about it.
 fn copy(attempt: &Attempt<'_>, to: &Address) -> Submission {
     let Attempt { config, stored: Stored { envelope, .. }, body, now, .. } = *attempt;
     let id = MessageId::new(now, rand::random());
@@ -75,13 +78,14 @@ fn copy(attempt: &Attempt<'_>, to: &Address) -> Submission {
     Submission { envelope, body: body.clone(), records: vec![] }
 }
 
-/// Does some accounting file want fields of messages with the rows of an attempt?
+/// Whether any accounting file logs message header fields in delivery, bounce or deferral records.
 pub(crate) fn needs_headers(config: &Config) -> bool {
     let kinds = [RecordType::Delivery, RecordType::Bounce, RecordType::Transient];
     kinds.into_iter().any(|kind| !config.accounting_headers(kind).is_empty())
 }
 
-/// The result as the queue takes it, still without its row; an attempt that was the last one bounces.
+/// The result for one recipient, still without its accounting record. A deferral becomes a bounce
+/// if the message has expired.
 fn result(attempt: &Attempt<'_>, tried: Tried<'_>, jitter: f64) -> RecipientResult {
     let Tried { waiting, mut outcome, counts } = tried;
     let mut next_due = attempt.now;
@@ -105,10 +109,11 @@ fn result(attempt: &Attempt<'_>, tried: Tried<'_>, jitter: f64) -> RecipientResu
     }
 }
 
-/// May the sender get notices?
+/// Whether DSNs may be sent to the message's sender.
 fn may_be_told(attempt: &Attempt<'_>) -> bool {
     let envelope = &attempt.stored.envelope;
-    // It would come back here, be read, and make a second row of the same delivery.
+    // Such a DSN would reach this server's own bounce processor and create a second record for the
+    // same delivery.
     let would_end =
         |to: &Address| attempt.config.processors.end_notices_to(to.local(), &to.domain_key());
     let wants = |to: &Address| settings_of(attempt.config, to).deliver_local_dsn;
@@ -116,12 +121,12 @@ fn may_be_told(attempt: &Attempt<'_>) -> bool {
     sender.is_some_and(|to| !would_end(to) && wants(to))
 }
 
-/// The settings of the domain of a sender.
+/// The settings of the sender's domain.
 fn settings_of(config: &Config, sender: &Address) -> Arc<DomainSettings> {
     config.queue(&sender.domain_key(), DEFAULT_VMTA)
 }
 
-/// The kind of notice that a result causes.
+/// The kind of DSN that a result triggers, if any.
 fn notice_kind(attempt: &Attempt<'_>, result: &RecipientResult) -> Option<Kind> {
     let envelope = &attempt.stored.envelope;
     let notify = envelope.recipients[usize::from(result.recipient)].notify;
@@ -134,8 +139,8 @@ fn notice_kind(attempt: &Attempt<'_>, result: &RecipientResult) -> Option<Kind> 
     may_be_told(attempt).then_some(kind)
 }
 
-/// Tells of those among these recipients whose sender wants to hear of delays. Nothing was tried for
-/// them, and they stay in their place.
+/// Builds delay DSNs for those of `recipients` that requested them. No attempt is counted, and
+/// their due times do not change.
 pub(crate) fn delay<'a>(
     attempt: &Attempt<'a>,
     recipients: &[u16],
@@ -160,8 +165,8 @@ pub(crate) fn delay<'a>(
     Results::new(attempt, told.unwrap_or_default())
 }
 
-/// True in the last attempt before the message has waited for another interval: so there is one
-/// notice per interval, without a memory of those sent.
+/// Whether the message's age crosses a multiple of the delay interval before the next attempt. This
+/// yields one DSN per interval without storing which were sent.
 fn is_late(attempt: &Attempt<'_>, next_due: Timestamp) -> bool {
     let Some(interval) = attempt.settings.notify_of_delay_every else { return false };
     let received_at = attempt.stored.envelope.received_at;
@@ -169,7 +174,7 @@ fn is_late(attempt: &Attempt<'_>, next_due: Timestamp) -> bool {
     intervals(attempt.now) < intervals(next_due)
 }
 
-/// The DSN of `kind` about `results`.
+/// Builds the DSN of the given kind for `results`.
 pub(crate) fn notice(
     attempt: &Attempt<'_>,
     kind: Kind,
@@ -216,7 +221,7 @@ pub(crate) fn notice(
     })
 }
 
-/// What the sender hears of an outcome: `replace-smtp-421-service-response`.
+/// The outcome as shown to the sender, after applying `replace-smtp-421-service-response`.
 fn told<'a>(settings: &DomainSettings, outcome: &'a Outcome) -> Cow<'a, Outcome> {
     if !settings.replace_smtp_421_service_response || !outcome.reply.starts_with("421") {
         return Cow::Borrowed(outcome);
@@ -224,7 +229,7 @@ fn told<'a>(settings: &DomainSettings, outcome: &'a Outcome) -> Cow<'a, Outcome>
     Cow::Owned(Outcome { reply: "421 service unavailable".to_owned(), ..outcome.clone() })
 }
 
-/// The envelope of a mail of our own to one address.
+/// The envelope of a locally generated message to one address.
 pub(crate) fn notice_envelope(
     config: &Config,
     to: &Address,
@@ -249,8 +254,9 @@ pub(crate) fn notice_envelope(
     }
 }
 
-/// A notice tells of the message that it is about, and is protected like it (RFC 8689 5). That
-/// the message might pass where a policy is broken says nothing about the way back.
+/// The TLS requirement of a DSN. A DSN reveals details of its message and so inherits REQUIRETLS
+/// (RFC 8689 5). `TLS-Required: no` is not inherited, because it says nothing about the return
+/// path.
 const fn notice_needs(message: RequireTls) -> RequireTls {
     match message {
         RequireTls::Required => RequireTls::Required,

@@ -1,9 +1,9 @@
-//! The results of an attempt, turned into reports one at a time.
+//! Turns the results of an attempt into reports, one at a time.
 //!
-//! Every accounting row repeats the logged headers of its message, so the rows of one attempt can be
-//! thousands of times larger than the message. Rows and DSNs are therefore built only for the next
-//! report, which ends at [`SPLIT_BYTES`]. A recipient's outcome, row and DSN are always in the same
-//! report.
+//! Every accounting record repeats the logged headers of its message, so the records of one attempt
+//! can be thousands of times larger than the message. Records and DSNs are therefore built only for
+//! the next report, which ends at [`SPLIT_BYTES`]. A recipient's outcome, record and DSN are always
+//! in the same report.
 
 use std::collections::VecDeque;
 
@@ -18,15 +18,16 @@ use convoy_state::model::{RecipientResult, Report, Waiting};
 use super::record::{self, Attempt};
 use super::report;
 
-/// An attempt whose rows have more bytes of logged headers than this counts as large.
+/// An attempt counts as large if its accounting records contain more than this many bytes of logged
+/// headers.
 const LARGE_BYTES: usize = 256 << 10;
 
-/// A result that is in no report yet.
+/// A recipient's result that has not been put in a report yet.
 pub(crate) struct Pending<'a> {
     pub(crate) result: RecipientResult,
-    /// The recipient, if the result has an accounting row that is not built yet.
+    /// The recipient, if the result needs an accounting record that has not been built yet.
     pub(crate) row_for: Option<&'a Waiting>,
-    /// The DSN that it causes.
+    /// The kind of DSN that the result triggers.
     pub(crate) dsn: Option<Kind>,
 }
 
@@ -36,7 +37,7 @@ pub(crate) struct Results<'a> {
     headers: Option<Headers<'a>>,
     /// Results that cause the same kind of DSN are adjacent.
     pending: VecDeque<Pending<'a>>,
-    /// No report has the copy for `bcc-upon-delivery` yet.
+    /// True until a report has included the `bcc-upon-delivery` copy.
     lacks_copy: bool,
 }
 
@@ -56,7 +57,7 @@ impl<'a> Results<'a> {
         self.attempt.stored.locator
     }
 
-    /// The results that are in no report yet, without their accounting rows.
+    /// The results that have not been put in a report yet, without their accounting records.
     pub(crate) fn remaining(&self) -> impl Iterator<Item = &RecipientResult> {
         self.pending.iter().map(|one| &one.result)
     }
@@ -65,7 +66,8 @@ impl<'a> Results<'a> {
         is_large(self.attempt.config, self.attempt.body, self.pending.len())
     }
 
-    /// Takes the next results that cause `dsn`, with their rows, up to the size limit.
+    /// Takes the next results that trigger `dsn`, with their accounting records, up to the size
+    /// limit.
     fn take_run(&mut self, dsn: Option<Kind>) -> Vec<RecipientResult> {
         let (mut run, mut bytes) = (Vec::new(), 0);
         while let Some(next) = self.pending.front_mut().filter(|next| next.dsn == dsn) {
@@ -96,7 +98,8 @@ impl Iterator for Results<'_> {
     }
 }
 
-/// Do the logged headers of `message` make the rows of so many recipients large?
+/// Whether the logged headers of `message`, repeated for `recipients` recipients, make the
+/// accounting records large.
 pub(crate) fn is_large(config: &Config, message: &[u8], recipients: usize) -> bool {
     if recipients < 2 || !report::needs_headers(config) {
         return false;

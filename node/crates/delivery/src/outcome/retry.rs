@@ -1,4 +1,5 @@
-//! When to try again, and when to stop trying. Pure: time and jitter are arguments.
+//! The retry schedule: when to retry and when to give up. These are pure functions; time and jitter
+//! are arguments.
 
 use std::time::Duration;
 
@@ -6,35 +7,35 @@ use convoy_base::clock::Timestamp;
 use convoy_config::DomainSettings;
 use convoy_message::{Envelope, Schedule, Turn};
 
-/// What becomes of a recipient that could not be delivered for now.
+/// What happens next to a deferred recipient.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Try again then.
+    /// Retry at this time.
     Retry(Timestamp),
-    /// It has waited for `bounce-after`.
+    /// The message has reached `bounce-after`.
     Expired,
 }
 
-/// At most this share of an interval, and at most [`JITTER_MAX`], is added to it, so that what
-/// failed together does not come back together.
+/// Jitter adds up to this fraction of an interval, capped at [`JITTER_MAX`], so that messages that
+/// failed together are not all retried together.
 const JITTER_SHARE: f64 = 0.05;
 const JITTER_MAX: Duration = Duration::from_secs(60);
 
-/// The interval after `failures` failures in a row (at least one): the list of `retry-after`,
-/// whose last value repeats.
+/// The interval after `failures` consecutive failures (at least one), taken from the `retry-after`
+/// list, whose last value repeats.
 fn interval(settings: &DomainSettings, failures: u32) -> Duration {
     let list = &settings.retry_after;
     let place = usize::try_from(failures.saturating_sub(1)).unwrap_or(usize::MAX);
     list.get(place).or(list.last()).copied().unwrap_or(Duration::from_secs(600))
 }
 
-/// `jitter` is from 0 to 1.
+/// Adds jitter to an interval. `jitter` is between 0 and 1.
 fn spread(interval: Duration, jitter: f64) -> Duration {
     let most = interval.mul_f64(JITTER_SHARE).min(JITTER_MAX);
     interval + most.mul_f64(jitter.clamp(0.0, 1.0))
 }
 
-/// How long a whole queue waits after it could not be reached `failures` times in a row.
+/// How long a whole queue is deferred after `failures` consecutive failures to reach its hosts.
 pub(crate) fn queue_wait(settings: &DomainSettings, failures: u32, jitter: f64) -> Duration {
     spread(interval(settings, failures), jitter)
 }
@@ -44,7 +45,7 @@ pub(crate) fn dns_wait(settings: &DomainSettings, jitter: f64) -> Duration {
     spread(settings.retry_after_dns_error, jitter)
 }
 
-/// When a message is given up: after `bounce-after`, or at the end of its schedule.
+/// When a message expires: after `bounce-after`, or at the end of its schedule.
 pub(crate) fn expires_at(settings: &DomainSettings, envelope: &Envelope) -> Timestamp {
     match &envelope.schedule {
         None => envelope.received_at + settings.bounce_after,
@@ -52,9 +53,9 @@ pub(crate) fn expires_at(settings: &DomainSettings, envelope: &Envelope) -> Time
     }
 }
 
-/// What to do with a recipient that got a temporary refusal in its attempt number `attempts`
-/// (counted from 1), of a message that expires at `end`. The last attempt is made then, if its
-/// schedule allows it.
+/// Decides what happens to a recipient that was deferred in attempt number `attempts` (counted from
+/// 1). The message expires at `end`, and a last attempt is made at that time if its schedule
+/// allows.
 pub(crate) fn recipient(
     settings: &DomainSettings,
     now: Timestamp,
@@ -88,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn intervals_walk_through_the_list_and_its_last_repeats() {
+    fn intervals_follow_the_retry_after_list_and_the_last_one_repeats() {
         let settings = settings("retry-after 1m, 5m, 1h");
         for (failures, minutes) in [(0, 1), (1, 1), (2, 5), (3, 60), (4, 60), (u32::MAX, 60)] {
             let expected = Duration::from_millis(minutes * MINUTE);
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recipient_waits_its_minimum_and_is_given_up_in_the_end() {
+    fn a_recipient_waits_at_least_retry_recipients_after_and_finally_expires() {
         let text = "retry-after 1m, 30m\nretry-recipients-after 10m\nbounce-after 1h";
         let settings = settings(text);
         let check = |now: u64, attempts, expected| {

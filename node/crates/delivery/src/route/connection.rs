@@ -1,5 +1,5 @@
-//! One connection, straight or through another node, in clear or in TLS, and the loop between it
-//! and the protocol machine.
+//! An outbound connection (direct or tunnelled, plaintext or TLS) and the I/O loop that drives the
+//! SMTP client state machine over it.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -24,10 +24,10 @@ use crate::backoff::reply_matcher::{Ear, Order};
 use crate::observe::trace::Dialogue;
 
 const READ_BYTES: usize = 4096;
-/// Small pieces are joined up to this size, so that a group of commands is one write.
+/// Small buffers are coalesced up to this size, so that a group of pipelined commands is one write.
 const JOIN_BYTES: usize = 16 * 1024;
 
-/// Why there is no connection, as a phrase.
+/// Why a connection could not be opened, with a short description.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectError {
     /// The source address cannot be used.
@@ -55,7 +55,7 @@ pub async fn connect(
         }
         let connected = socket.connect(address).await;
         let stream = connected.map_err(|error| ConnectError::Server(phrase(&error)))?;
-        // Groups of commands are joined here already.
+        // Disable Nagle's algorithm, since commands are already coalesced here.
         stream.set_nodelay(true).map_err(failed)?;
         Ok(stream)
     };
@@ -63,7 +63,7 @@ pub async fn connect(
     connected.unwrap_or_else(|_| Err(ConnectError::Server("connection timed out".to_owned())))
 }
 
-/// An error without the system's number.
+/// Describes an I/O error without the OS error number.
 pub fn phrase(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::Other => error.to_string(),
@@ -71,18 +71,18 @@ pub fn phrase(error: &io::Error) -> String {
     }
 }
 
-/// What the library of TLS has to say, if it is the origin of an error.
+/// The rustls error inside an I/O error, if there is one.
 fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }
 
-/// The bytes of a connection.
+/// The byte stream underneath a connection.
 pub(crate) enum Wire {
     Straight(TcpStream),
-    /// Through the node that has the source address.
+    /// A tunnel through the node that has the source address.
     Tunnel {
         stream: Box<dyn Io>,
-        /// Set when the way to the server is lost, and not the server.
+        /// Set when the tunnel itself has failed, as opposed to the server.
         cut: Arc<AtomicBool>,
     },
 }
@@ -100,7 +100,7 @@ impl Wire {
     }
 }
 
-/// Remembers whether an error is one of the way to the server.
+/// Passes an I/O result through, setting the flag if it is a tunnel failure.
 fn noted<T>(result: Poll<io::Result<T>>, cut: &AtomicBool) -> Poll<io::Result<T>> {
     if let Poll::Ready(Err(error)) = &result
         && egress::is_cut(error)
@@ -135,7 +135,8 @@ impl AsyncWrite for Wire {
         }
     }
 
-    /// TLS has each record in memory of its own. Without this, each would be a write of its own.
+    /// rustls keeps each TLS record in its own buffer. Without vectored writes, each record would
+    /// need a separate write.
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -171,11 +172,11 @@ impl AsyncWrite for Wire {
     }
 }
 
-/// A connection.
+/// A plaintext or TLS connection.
 pub(crate) enum Stream {
     Clear(Wire),
     Tls(Box<TlsStream<Wire>>),
-    /// Given away, or closed.
+    /// The stream has been closed, or moved out for a TLS handshake.
     None,
 }
 
@@ -221,12 +222,13 @@ impl Stream {
     }
 }
 
-/// Bytes that go out in one write: small pieces are joined, and a large one stays as it is among them.
+/// The bytes for one vectored write. Small buffers are coalesced before and after one large buffer,
+/// which is not copied.
 #[derive(Default)]
 struct Unsent {
     before: BytesMut,
     large: Bytes,
-    /// Empty where nothing is large.
+    /// Empty unless there is a large buffer.
     after: BytesMut,
 }
 
@@ -235,12 +237,12 @@ impl Unsent {
         self.before.is_empty() && self.large.is_empty()
     }
 
-    /// Does whatever comes next fit in?
+    /// Whether the next buffer can be added, whatever its size.
     fn has_room(&self) -> bool {
         self.large.is_empty() && self.before.len() < JOIN_BYTES
     }
 
-    /// Does a small piece fit in behind the large one?
+    /// Whether a small buffer can be added after the large one.
     fn has_room_behind(&self) -> bool {
         !self.large.is_empty() && self.after.len() < JOIN_BYTES
     }
@@ -259,7 +261,7 @@ impl Unsent {
         [&self.before[..], &self.large[..], &self.after[..]].map(IoSlice::new)
     }
 
-    /// So many bytes are written.
+    /// Discards `count` bytes that have been written.
     fn advance(&mut self, count: usize) {
         let of_before = count.min(self.before.len());
         let of_large = (count - of_before).min(self.large.len());
@@ -267,7 +269,7 @@ impl Unsent {
         self.large.advance(of_large);
         self.after.advance(count - of_before - of_large);
         if of_large > 0 && self.large.is_empty() {
-            // What is left of it would keep the whole message.
+            // Replace the empty slice, which would keep the whole message's allocation alive.
             self.large = Bytes::new();
             std::mem::swap(&mut self.before, &mut self.after);
         }
@@ -288,10 +290,10 @@ impl Unsent {
 /// What happened on the connection.
 enum Progress {
     Read(usize),
-    /// All that was to be sent is sent.
+    /// All pending output has been written and flushed.
     Sent,
     Closed(String),
-    /// The deadline of the machine has passed.
+    /// The SMTP client's deadline has passed.
     TooLate,
 }
 
@@ -305,11 +307,12 @@ pub(crate) struct Driver {
     pub(crate) bytes_out: u64,
     unsent: Unsent,
     unflushed: bool,
-    /// Writing failed: what the server still says is read, to learn why.
+    /// The error of a failed write. Reading continues, since the server's reply may explain the
+    /// failure.
     cannot_write: Option<String>,
-    /// Of a tunnel: is the way to the server lost?
+    /// For a tunnelled connection, whether the tunnel has failed.
     cut: Option<Arc<AtomicBool>>,
-    /// Looks for patterns in what the server answers.
+    /// Matches the server's replies against the queue's patterns.
     pub(crate) ear: Option<Ear>,
     alarm: Alarm,
     input: Box<[u8; READ_BYTES]>,
@@ -333,12 +336,12 @@ impl Driver {
         }
     }
 
-    /// Was the way to the server lost, and not the server?
+    /// Whether the tunnel has failed, as opposed to the server.
     pub(crate) fn is_cut(&self) -> bool {
         self.cut.as_ref().is_some_and(|cut| cut.load(Ordering::Relaxed))
     }
 
-    /// Waits for the next event. Nothing is lost when the future is dropped.
+    /// Waits for the next event. This method is cancel safe.
     pub(crate) async fn event(&mut self) -> Event {
         let mut now = monotonic();
         loop {
@@ -362,7 +365,8 @@ impl Driver {
         }
     }
 
-    /// Sends QUIT and waits a little for the end. A transaction that has begun ends with the connection.
+    /// Sends QUIT and waits briefly for the reply. If a transaction is in progress, drops the
+    /// connection instead.
     pub(crate) async fn quit(&mut self) {
         if !self.client.may_quit() {
             self.stream = Stream::None;
@@ -372,13 +376,13 @@ impl Driver {
         while !matches!(self.event().await, Event::Closed | Event::Failed(_)) {}
     }
 
-    /// Takes from the machine what can go out in one write.
+    /// Collects as much of the SMTP client's output as fits in one write.
     fn gather(&mut self, now: Instant) {
         while self.unsent.has_room() {
             let Some(bytes) = self.client.transmit(now) else { return };
             self.unsent.push(bytes);
         }
-        // The end of a message, and the commands of the next one.
+        // Append the final dot and the next message's pipelined commands.
         while self.unsent.has_room_behind()
             && let Some(bytes) = self.client.transmit_short(JOIN_BYTES)
         {
@@ -386,14 +390,14 @@ impl Driver {
         }
     }
 
-    /// Shows new lines of the dialogue.
+    /// Writes new commands and replies to the transcript.
     pub(crate) fn show(&mut self) {
         while let Some(line) = self.client.take_line() {
             self.dialogue.line(&line);
         }
     }
 
-    /// Lets the ear hear what the server has answered.
+    /// Passes new replies to the reply matcher.
     fn listen(&mut self) {
         while let Some((phase, answer)) = self.client.take_reply() {
             if let Some(ear) = &mut self.ear {
@@ -402,7 +406,7 @@ impl Driver {
         }
     }
 
-    /// What a reply asks of the session, by its pattern.
+    /// The action that a matched reply pattern requires of the session, if any.
     pub(crate) fn order(&self) -> Option<&Order> {
         self.ear.as_ref().and_then(Ear::order)
     }
@@ -417,7 +421,8 @@ impl Driver {
         }
     }
 
-    /// Reads and writes at the same time: a server may refuse a message while it is being sent.
+    /// Reads and writes concurrently, because a server may reject a message while it is still being
+    /// sent.
     fn poll_exchange(&mut self, cx: &mut Context<'_>) -> Poll<Progress> {
         let mut buffer = ReadBuf::new(self.input.as_mut_slice());
         match self.stream.poll_read(cx, &mut buffer) {
@@ -426,7 +431,7 @@ impl Driver {
                 return Poll::Ready(Progress::Closed(cause));
             }
             Poll::Ready(Ok(())) => return Poll::Ready(Progress::Read(buffer.filled().len())),
-            // TLS that ends without saying so is still only an end.
+            // Treat a TLS stream that ends without `close_notify` as a normal close.
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 return Poll::Ready(Progress::Closed(String::new()));
             }
@@ -447,7 +452,7 @@ impl Driver {
         }
     }
 
-    /// Writes and flushes; true when that finished something.
+    /// Writes and flushes pending output. Returns true if there was any.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
         while !self.unsent.is_empty() {
             let count = ready!(self.unsent.poll_write(cx, &mut self.stream))?;
@@ -475,7 +480,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn records_go_out_together() {
+    async fn a_vectored_write_sends_all_buffers_at_once() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let records = [&b"one"[..], b"two", b"three"].map(IoSlice::new);
@@ -483,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn small_pieces_go_out_with_a_large_one_and_in_their_order() {
+    fn small_buffers_are_written_with_a_large_one_in_order() {
         let (large, dot) = (vec![b'x'; JOIN_BYTES], b".\r\n".to_vec());
         let expected = [&b"A: 1\r\n"[..], &large, &dot, b"MAIL", &large].concat();
         for most in [999, JOIN_BYTES, JOIN_BYTES + 7, usize::MAX] {
@@ -501,13 +506,13 @@ mod tests {
             unsent.push(large.clone().into());
             assert!(!unsent.has_room() && unsent.has_room_behind());
             unsent.push(dot.clone().into());
-            assert_eq!(all(&unsent).len(), 6 + JOIN_BYTES + 3, "one write");
+            assert_eq!(all(&unsent).len(), 6 + JOIN_BYTES + 3, "everything fits in one write");
             write(&mut unsent);
             assert!(unsent.has_room() && !unsent.has_room_behind());
             unsent.push(Bytes::from_static(b"MAIL"));
             unsent.push(large.clone().into());
             write(&mut unsent);
-            assert!(sent == expected, "{most} at a time");
+            assert!(sent == expected, "writing {most} bytes at a time");
         }
     }
 }

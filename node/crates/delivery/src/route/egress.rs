@@ -1,8 +1,8 @@
-//! Source addresses and the nodes on which they exist.
+//! Egress routing: which nodes own which source addresses.
 //!
-//! A session runs on the node that leads the partition. Its connection may begin at another node,
-//! which has the source address: then its bytes go through a tunnel to that node. How tunnels are
-//! made is not known here; the cluster implements [`Egress`].
+//! A session runs on the leader of its partition. If its source address is on another node, the
+//! connection is tunnelled through that node. The cluster provides the tunnels by implementing
+//! [`Egress`].
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -14,31 +14,32 @@ use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
-/// A byte stream to a server through another node. An error that holds a [`Cut`] says that the
-/// way to the server is gone, and not the server.
+/// A byte stream to a server through another node. An error that wraps `TunnelBroken` means that
+/// the tunnel failed, not the server.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for T {}
 
-/// Where a source address exists.
+/// The nodes on which a source address is configured.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Places {
-    /// On this node.
+    /// Whether this node has the address.
     pub here: bool,
-    /// On these others, which can be reached.
+    /// The other reachable nodes that have the address.
     pub nodes: Vec<NodeId>,
-    /// Who had it last, when it exists nowhere now.
+    /// The node that last had the address, if no live node has it now.
     pub had: Option<NodeId>,
 }
 
 impl Places {
-    /// Can mail be sent from the address at all?
+    /// Whether any live node has the address, so that mail can be sent from it.
     #[must_use]
     pub const fn is_somewhere(&self) -> bool {
         self.here || !self.nodes.is_empty()
     }
 }
 
-/// Why an address that exists on no node that is up cannot be used. Begins with the address.
+/// Formats the reason why a source address that is on no live node cannot be used. The text starts
+/// with the address.
 pub(crate) struct Nowhere<'a>(pub(crate) IpAddr, pub(crate) &'a Places);
 
 impl fmt::Display for Nowhere<'_> {
@@ -51,40 +52,41 @@ impl fmt::Display for Nowhere<'_> {
     }
 }
 
-/// A connection that another node opens.
+/// The parameters of a connection that another node opens for this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// Local address of the connection.
+    /// The source address of the connection.
     pub source: IpAddr,
-    /// The server.
+    /// The server to connect to.
     pub destination: SocketAddr,
-    /// The server has this long to accept it.
+    /// The connect timeout.
     pub timeout: Duration,
 }
 
-/// An open connection that begins at another node.
+/// An open connection that is tunnelled through another node.
 pub struct Tunnel {
-    /// Its address on that node.
+    /// The local address of the connection on that node.
     pub local: SocketAddr,
-    /// Its bytes. Read and written by one task.
+    /// The tunnelled stream. A single task must do both the reading and the writing.
     pub stream: Box<dyn Io>,
-    /// Becomes true when the node is about to stop: the session ends after the present message.
-    /// Changes only while the bytes are read.
+    /// Becomes true when the other node is about to stop; the session then ends after its current
+    /// message. It is only updated while the stream is being read.
     pub leaving: watch::Receiver<bool>,
 }
 
-/// Why there is no tunnel.
+/// Why a tunnel could not be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoTunnel {
-    /// The server cannot be reached from there; as a phrase. Another server may do.
+    /// The other node cannot reach the server, for the given reason. Another server may work.
     #[error("{0}")]
     Server(String),
-    /// The node is gone, or does not have the address; as a phrase. Another address may do.
+    /// The other node is down or does not have the address, as the text explains. Another source
+    /// address may work.
     #[error("{0}")]
     Node(String),
 }
 
-/// A tunnel that ended without the server's doing.
+/// The error for a tunnel that broke through no fault of the server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Cut(pub String);
@@ -95,28 +97,28 @@ impl From<Cut> for io::Error {
     }
 }
 
-/// Was the way to the server lost, rather than the server?
+/// Whether `error` is a failure of the tunnel rather than of the server.
 pub(crate) fn is_cut(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<Cut>())
 }
 
-/// Knows where source addresses exist, and makes connections from those of other nodes.
+/// Locates source addresses in the cluster and opens connections from addresses on other nodes.
 pub trait Egress: Send + Sync + 'static {
-    /// Where an address exists now. Cheap.
+    /// The nodes that currently have `source`. This call is cheap.
     fn places(&self, source: IpAddr) -> Places;
 
-    /// Connects through `node`. May be dropped at any time.
+    /// Connects through `node`. The future may be dropped at any time.
     fn connect(&self, node: NodeId, route: Route) -> BoxFuture<'static, Result<Tunnel, NoTunnel>>;
 
-    /// This node could not send from an address that was said to exist here. True when other
-    /// addresses are to be tried in its place.
+    /// Reports that this node could not bind to an address that it was believed to have. Returns
+    /// true if other addresses should be tried instead.
     fn missing(&self, source: IpAddr) -> bool;
 
-    /// Changes when an address exists again that did not.
+    /// A watch that changes whenever an unavailable source address becomes available again.
     fn changes(&self) -> watch::Receiver<u64>;
 }
 
-/// A node alone: every address is here, or nowhere.
+/// Egress for a standalone node: every source address is assumed to be local.
 #[derive(Debug, Default)]
 pub struct Alone {
     changes: watch::Sender<u64>,

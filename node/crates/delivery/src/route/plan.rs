@@ -1,4 +1,5 @@
-//! Where the mail of a queue goes, and from which address.
+//! Route planning: selects the hosts that a queue's mail goes to and the source addresses that it
+//! is sent from.
 
 use std::net::IpAddr;
 
@@ -10,24 +11,24 @@ use convoy_dns::mx_route::{self, Candidate, Hop, RouteError, Sender, Target};
 
 use super::egress::Egress;
 
-/// The source addresses of a virtual MTA; empty leaves the choice to the system. None when there
-/// is no such virtual MTA.
+/// The source addresses of a virtual MTA, or `None` if it does not exist. An empty list lets the
+/// system choose.
 pub(crate) fn sources<'a>(config: &'a Config, vmta: &str) -> Option<&'a [SourceHost]> {
     let found = config.vmtas.get(vmta)?;
     let of_server = vmta == DEFAULT_VMTA && found.source_hosts.is_empty();
     Some(if of_server { &config.server.source_hosts } else { &found.source_hosts })
 }
 
-/// Can a virtual MTA send now, from this node or another? Without addresses of its own it sends
-/// from whatever the system has. Through a proxy every node can send; while all proxies are down
-/// its mail waits for them, and does not go on by others.
+/// Whether a virtual MTA can send now, from this node or another. One without source addresses
+/// always can. So can one that uses proxies: if they are all down, its mail waits for them and does
+/// not fail over to other virtual MTAs.
 pub(crate) fn can_send(config: &Config, vmta: &str, egress: &dyn Egress) -> bool {
     let lives =
         |source: &SourceHost| source.way.is_some() || egress.places(source.address).is_somewhere();
     sources(config, vmta).is_some_and(|sources| sources.is_empty() || sources.iter().any(lives))
 }
 
-/// The sources for a connection to `to`: those of its family.
+/// The sources with the same address family as `to`.
 pub(crate) fn of_family(sources: &[SourceHost], to: IpAddr) -> Vec<&SourceHost> {
     sources.iter().filter(|source| source.address.is_ipv4() == to.is_ipv4()).collect()
 }
@@ -39,8 +40,7 @@ pub(crate) fn helo(config: &Config, vmta: &str, source: Option<&SourceHost>) -> 
     of_source.or_else(of_vmta).unwrap_or(&config.server.host_name).clone()
 }
 
-/// Candidates in the order in which they are to be tried: those of the settings, or the exchangers of
-/// the domain.
+/// The hosts to try, in order: those in `smtp-hosts`, or else the domain's MX hosts.
 pub(crate) async fn plan(
     resolver: &dyn Resolve,
     config: &Config,
@@ -101,7 +101,7 @@ mod tests {
         </virtual-mta>\n<virtual-mta w>\n host-name w.example\n</virtual-mta>\n";
 
     #[test]
-    fn sources_are_those_of_the_right_family_with_their_names() {
+    fn sources_are_filtered_by_address_family_and_keep_their_names() {
         let config = Config::from_text(CONFIG).unwrap();
         let sources = sources(&config, "v").unwrap();
         let names = |to: &str| {
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_for_ehlo_is_the_nearest_one() {
+    fn the_ehlo_name_comes_from_the_most_specific_setting() {
         let config = Config::from_text(CONFIG).unwrap();
         assert_eq!(helo(&config, "w", None), "w.example");
         assert_eq!(helo(&config, DEFAULT_VMTA, None), "mta.example");
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_own_address_of_a_domain_is_tried_unless_exchangers_are_wanted() {
+    async fn the_implicit_mx_is_tried_unless_bounce_upon_no_mx_is_set() {
         let domain = "d.example".to_owned();
         let table = Table {
             mx: [(domain.clone(), Err(DnsError::NoRecords))].into(),

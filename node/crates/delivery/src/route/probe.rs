@@ -1,6 +1,6 @@
-//! A look at one host as an operator asks for it: what is known of its encryption, what it offers,
-//! what a handshake is worth, and what would be decided. No mail is sent, nobody logs in, and
-//! nothing of it is remembered or reported.
+//! Host probe for operators: shows a host's TLS policy, its EHLO reply, the certificate
+//! verification result and the decision that delivery would make. A probe sends no mail, does not
+//! authenticate, and affects neither the list of broken hosts nor TLS reports.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,38 +25,38 @@ use crate::outcome::classify;
 use crate::session::HANDSHAKE_TIMEOUT;
 use crate::tls::policy_lookup::{Asker, Assessment};
 
-/// Steps that wait for a reader.
+/// Maximum number of probe events buffered for the reader.
 const STEPS_MAX: usize = 256;
 
-/// What to look at.
+/// The parameters of a host probe.
 #[derive(Clone, Debug)]
 pub struct Visit {
-    /// Whose settings hold.
+    /// The queue whose settings apply.
     pub queue: QueueName,
-    /// The host.
+    /// The host to probe.
     pub candidate: Candidate,
-    /// Connect to it.
+    /// Whether to connect to the host, rather than only look up its policy.
     pub connect: bool,
-    /// Look at TLSA records even if the settings do not.
+    /// Look up TLSA records even if the settings do not enable DANE.
     pub use_dane: bool,
-    /// Look at the MTA-STS policy even if the settings do not.
+    /// Look up the MTA-STS policy even if the settings do not enable it.
     pub use_mta_sts: bool,
 }
 
-/// What was learned.
+/// One line of a probe's output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sight {
-    /// Found out.
+    /// An informational finding.
     Fact(String),
-    /// Did not work.
+    /// A step that failed.
     Problem(String),
-    /// A line to the server.
+    /// A line sent to the server.
     Sent(String),
-    /// A line from it.
+    /// A line received from the server.
     Received(String),
 }
 
-/// Nobody listens any more.
+/// The receiver of the probe's output has been dropped.
 struct Gone;
 
 struct Visitor {
@@ -66,12 +66,12 @@ struct Visitor {
     steps: mpsc::Sender<Sight>,
 }
 
-/// Looks. The channel is closed when there is no more to say.
+/// Starts a probe. The channel closes when the probe has finished.
 pub(crate) fn begin(env: &Arc<Environment>, visit: Visit) -> mpsc::Receiver<Sight> {
     let (steps, receiver) = mpsc::channel(STEPS_MAX);
     let settings = env.config.load().queue(&visit.queue.domain, &visit.queue.vmta);
     let visitor = Visitor { env: Arc::clone(env), settings, visit, steps };
-    // An arbiter that is gone has taken the node with it.
+    // Spawning fails only if the arbiter has stopped, which means that the node is stopping.
     env.arbiter().spawn(async move {
         let _gone = Box::pin(visitor.run()).await;
     });
@@ -115,7 +115,7 @@ impl Visitor {
         let rule = assessment.situation.rule();
         let demand = match (rule.applied, rule.demand) {
             (Applied::None, _) => "encryption is switched off (use-starttls no)",
-            (_, Demand::Nothing) => "any certificate will do",
+            (_, Demand::Nothing) => "any certificate is accepted",
             (_, Demand::Pkix) => "the certificate has to be valid for the host's name",
             (_, Demand::Tlsa) => "the certificate has to match a TLSA record",
         };
@@ -126,7 +126,7 @@ impl Visitor {
         if self.visit.connect { self.talk(&assessment).await } else { Ok(()) }
     }
 
-    /// Says what is decided. Does the session go on?
+    /// Reports a policy decision. Returns whether the session continues.
     async fn decided(&self, Decision { step, told }: Decision) -> Result<bool, Gone> {
         let told = match told {
             Told::Nothing => String::new(),
@@ -136,9 +136,9 @@ impl Visitor {
         let (text, goes_on) = match step {
             Step::StartTls => ("STARTTLS".to_owned(), true),
             Step::GoOn => (format!("mail goes out inside TLS{told}"), true),
-            Step::ClearHere(why) => (format!("mail goes out in clear: {why}{told}"), true),
+            Step::ClearHere(why) => (format!("mail goes out in plaintext: {why}{told}"), true),
             Step::ClearOnNewConnection(why) => {
-                (format!("mail goes out in clear, on a new connection: {why}{told}"), false)
+                (format!("mail goes out in plaintext, on a new connection: {why}{told}"), false)
             }
             Step::Leave(leave) => {
                 let text = format!("nothing is sent to this host: {}{told}", leave.text());
@@ -150,14 +150,15 @@ impl Visitor {
         Ok(goes_on)
     }
 
-    /// The virtual MTA as the configuration writes it.
+    /// The virtual MTA's name as spelled in the configuration.
     fn vmta<'a>(&self, config: &'a Config) -> &'a str {
         let is_meant = |vmta: &&VirtualMta| vmta.name.eq_ignore_ascii_case(&self.visit.queue.vmta);
         config.vmtas.values().find(is_meant).map_or(DEFAULT_VMTA, |vmta| &vmta.name)
     }
 
-    /// Connects as mail would, which receivers judge by its address: through a proxy where there is
-    /// one. Gives the source address, unless the system chooses or another node has it.
+    /// Connects from the same source address as real mail, since receivers judge by it, and through
+    /// a proxy if one is configured. Also returns the source, unless the system chose it or another
+    /// node has it.
     async fn connect(
         &self,
         config: &Config,
@@ -213,7 +214,7 @@ impl Visitor {
     }
 }
 
-/// A session with the host.
+/// The SMTP session of a probe.
 struct Talk<'a> {
     visitor: &'a Visitor,
     assessment: &'a Assessment,
@@ -261,7 +262,7 @@ impl Talk<'_> {
         self.pass_on().await
     }
 
-    /// Passes on what was said meanwhile.
+    /// Forwards the new transcript lines to the reader.
     async fn pass_on(&mut self) -> Result<(), Gone> {
         while let Ok((_, line)) = self.reader.try_recv() {
             let sight = match (line.strip_prefix(">>> "), line.strip_prefix("<<< ")) {

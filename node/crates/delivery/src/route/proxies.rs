@@ -1,8 +1,8 @@
-//! Proxies through which mail is sent: a connection through one, and which of them are down.
+//! Outbound proxies (PROXY protocol): connects through a proxy and tracks which proxies are down.
 //!
-//! A proxy that takes no connection is left alone until it does: every few seconds it is asked, by
-//! a connection without a byte. What comes of its own connection to the server a proxy does not
-//! tell; it closes this one, which is a failure of the server.
+//! A proxy that refuses connections is not used until a health check succeeds; the check opens an
+//! empty connection every few seconds. A proxy does not report whether it reached the server. It
+//! just closes the connection, which counts as a failure of the server.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -21,31 +21,31 @@ use tokio::sync::watch;
 use super::connection::{self, ConnectError, phrase};
 use crate::context::Environment;
 
-/// Proxies are near: one that takes longer is down.
+/// Connect timeout. Proxies are nearby, so one that takes longer is considered down.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a proxy that is down is asked.
+/// How often a proxy that is down is health-checked.
 const ASK_EVERY: Duration = Duration::from_secs(3);
-/// A session may have found a proxy down just before it was back, and say so after this time at
-/// most.
+/// Delay before recovery is announced a second time, for sessions that saw the proxy down just
+/// before it recovered.
 const LATE: Duration = Duration::from_secs(1);
-/// Proxies that a reason names.
+/// Maximum number of proxies named in an error text.
 const NAMED_MAX: usize = 3;
 
-/// Which proxies are down.
+/// Tracks which proxies are down.
 #[derive(Debug, Default)]
 pub(crate) struct Proxies {
-    /// With the reason.
+    /// Each proxy that is down, with the reason.
     down: Mutex<HashMap<ProxyServer, String>>,
     returns: watch::Sender<()>,
 }
 
 impl Proxies {
-    /// Sources whose proxies take connections, best first: by their place in `use-proxy`, those of
-    /// one place in turn.
+    /// The sources whose proxies are up, in order of preference: by position in `use-proxy`, and
+    /// round-robin within a position.
     ///
     /// # Errors
     ///
-    /// Why there is none.
+    /// Returns the reason if no source is usable.
     pub(crate) fn usable<'a>(
         &self,
         mut sources: Vec<&'a SourceHost>,
@@ -77,7 +77,7 @@ impl Proxies {
         self.down.lock().contains_key(&way.server)
     }
 
-    /// Changes when a proxy that was down takes connections again.
+    /// A watch that changes when a proxy that was down accepts connections again.
     pub(crate) fn returns(&self) -> watch::Receiver<()> {
         self.returns.subscribe()
     }
@@ -87,12 +87,12 @@ fn unreachable(server: &ProxyServer, reason: &str) -> String {
     format!("proxy {server} cannot be reached: {reason}")
 }
 
-/// Connects to `to` through a proxy, which connects from `source`. What comes first is the greeting
-/// of the server.
+/// Connects to `to` through a proxy, which uses `source` as its source address. The first data on
+/// the stream is the server's greeting.
 ///
 /// # Errors
 ///
-/// Why the proxy cannot be reached. It is not tried again until it can.
+/// Returns the reason if the proxy is unreachable. The proxy is then not used until it recovers.
 pub(crate) async fn connect(
     env: &Arc<Environment>,
     way: &ByProxy,
@@ -110,7 +110,8 @@ pub(crate) async fn connect(
         let text = unreachable(&way.server, &reason);
         if env.proxies.down.lock().insert(way.server.clone(), reason).is_none() {
             tracing::warn!("{text}");
-            // On failure the arbiter has stopped, and with it the node.
+            // Spawning fails only if the arbiter has stopped, which means that the node is
+            // stopping.
             env.arbiter().spawn(await_return(Arc::clone(env), way.clone()));
         }
         text
@@ -141,8 +142,8 @@ async fn dial(
     Err(reason)
 }
 
-/// Connects from one of the addresses of nodes that this one has, else from what the system
-/// chooses: a proxy is there for every node.
+/// Connects from the first address in `local` that this node has, or else from the system's default
+/// address, since every node must be able to use the proxy.
 async fn dial_from(
     local: &[IpAddr],
     to: SocketAddr,
@@ -157,8 +158,8 @@ async fn dial_from(
     connection::connect(to, None, timeout).await
 }
 
-/// Waits until a proxy that is down takes a connection, or is not configured any more. Queues that
-/// wait for it are tried then.
+/// Waits until a proxy that is down accepts a connection or is removed from the configuration, then
+/// wakes the queues that wait for it.
 async fn await_return(env: Arc<Environment>, way: ByProxy) {
     tokio::select! {
         () = env.stopped() => return,
@@ -177,7 +178,7 @@ async fn ask(env: &Environment, way: &ByProxy) {
             return;
         }
         if dial(env.resolver.as_ref(), way, TIMEOUT).await.is_ok() {
-            tracing::info!("proxy {} takes connections again", way.server);
+            tracing::info!("proxy {} accepts connections again", way.server);
             return;
         }
     }

@@ -1,45 +1,46 @@
-//! Which queue has work when: one entry per queue that is not empty, whatever its length.
+//! Due-time index: records when each non-empty queue next has work, with one entry per queue
+//! regardless of its length.
 //!
-//! Kept outside of the scheduler's actor, so that it survives it.
+//! The index is kept outside the scheduler actor so that it survives a restart of the actor.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use convoy_base::clock::{Instant, Timestamp};
 use convoy_base::id::{GroupId, QueueName};
 
-/// What is known about a queue that nobody works on.
+/// The scheduling state of a queue that has no running destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rest {
-    /// Per partition, when there is something to do.
+    /// The earliest due time in each partition.
     pub(crate) due: BTreeMap<GroupId, Timestamp>,
-    /// Nothing is tried before this.
+    /// No delivery is attempted before this time.
     pub(crate) not_before: Timestamp,
-    /// Failures in a row to reach the queue's hosts.
+    /// Consecutive failures to reach the queue's hosts.
     pub(crate) failures: u32,
-    /// Some recipients wait for an operator's switch.
+    /// Whether some recipients were skipped because their job is paused.
     pub(crate) set_aside: bool,
-    /// No look for messages that have waited too long before this.
+    /// The queue is not scanned for expired messages before this time.
     pub(crate) sweep_hold: Option<Instant>,
 }
 
 impl Rest {
-    /// When somebody should look at the queue.
+    /// When the scheduler should next start the queue.
     fn at(&self) -> Option<Timestamp> {
         self.due.values().min().map(|due| self.not_before.max(*due))
     }
 }
 
-/// All queues with work.
+/// All queues that have work, ordered by due time.
 #[derive(Debug, Default)]
 pub(crate) struct Agenda {
     queues: HashMap<QueueName, Rest>,
     times: BTreeSet<(Timestamp, QueueName)>,
-    /// Those that somebody works on. More may be noted for them meanwhile.
+    /// Queues that are checked out to a destination. New work may still be added for them.
     taken: HashSet<QueueName>,
 }
 
 impl Agenda {
-    /// There is work due at `due`.
+    /// Records that `queue` has work in `group` that is due at `due`.
     pub(crate) fn note(&mut self, queue: &QueueName, group: GroupId, due: Timestamp) {
         self.change(queue, |rest| {
             let known = rest.due.entry(group).or_insert(due);
@@ -47,7 +48,8 @@ impl Agenda {
         });
     }
 
-    /// Nobody works on the queue any more, and this is left. A queue without work is forgotten.
+    /// Checks a queue back in when its destination stops; `rest` is the remaining work. A queue
+    /// with no work is removed.
     pub(crate) fn put(&mut self, queue: &QueueName, rest: Rest) {
         self.taken.remove(queue);
         self.change(queue, |known| {
@@ -63,12 +65,12 @@ impl Agenda {
         }
     }
 
-    /// Queues that somebody worked on when the agenda was last heard of.
+    /// The queues that are currently checked out. A restarted scheduler must recheck them.
     pub(crate) fn taken(&self) -> Vec<QueueName> {
         self.taken.iter().cloned().collect()
     }
 
-    /// The queue is to be looked at now.
+    /// Makes the queue due immediately in all of `groups`, cancelling any retry delay.
     pub(crate) fn hasten(&mut self, queue: &QueueName, groups: &[GroupId]) {
         if self.queues.contains_key(queue) {
             self.change(queue, |rest| {
@@ -80,19 +82,19 @@ impl Agenda {
         }
     }
 
-    /// Those that are meant of the queues with work.
+    /// The queues with work for which the predicate returns true.
     pub(crate) fn find(&self, is_meant: impl Fn(&QueueName) -> bool) -> Vec<QueueName> {
         self.queues.keys().filter(|queue| is_meant(queue)).cloned().collect()
     }
 
-    /// Queues in which recipients were set aside.
+    /// The queues that contain recipients of paused jobs.
     pub(crate) fn set_aside(&self) -> Vec<QueueName> {
         let aside = self.queues.iter().filter(|(_, rest)| rest.set_aside);
         aside.map(|(queue, _)| queue.clone()).collect()
     }
 
-    /// Takes the queues whose time has come, with all that was noted: who takes it looks after it
-    /// until [`Self::put`].
+    /// Checks out up to `limit` queues that are due, with their recorded work. The caller is
+    /// responsible for each queue until it checks it back in.
     pub(crate) fn take_due(&mut self, now: Timestamp, limit: usize) -> Vec<(QueueName, Rest)> {
         let mut due = Vec::new();
         while due.len() < limit {
@@ -111,24 +113,24 @@ impl Agenda {
         due
     }
 
-    /// When the next queue's time comes.
+    /// When the next queue becomes due.
     pub(crate) fn next(&self) -> Option<Timestamp> {
         self.times.first().map(|(at, _)| *at)
     }
 
-    /// When the earliest work of a queue is due that nobody works on.
+    /// The earliest due time of a queue's work that has not been handed to a destination.
     pub(crate) fn due(&self, queue: &QueueName) -> Option<Timestamp> {
         self.queues.get(queue)?.due.values().min().copied()
     }
 
-    /// Is there nothing to do for a queue, now or later? Its recipients, if it has any, wait for an
-    /// operator then.
+    /// Whether a queue has nothing due, now or later. Any recipients in it are then waiting for an
+    /// operator.
     pub(crate) fn is_on_hold(&self, queue: &QueueName) -> bool {
         let has_nothing_due = self.queues.get(queue).is_none_or(|rest| rest.due.is_empty());
         has_nothing_due && !self.taken.contains(queue)
     }
 
-    /// How many queues are known.
+    /// The number of queues in the index.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.queues.len()
@@ -161,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn queues_come_in_order_of_time_and_once() {
+    fn due_queues_are_returned_once_in_order_of_due_time() {
         let mut agenda = Agenda::default();
         agenda.note(&queue("b"), GROUP, Timestamp(20));
         agenda.note(&queue("a"), GROUP, Timestamp(30));
@@ -170,17 +172,17 @@ mod tests {
         assert_eq!(agenda.next(), Some(Timestamp(10)));
         assert_eq!(agenda.due(&queue("a")), Some(Timestamp(10)));
         assert_eq!(names(&agenda.take_due(Timestamp(50), 10)), ["a", "b"]);
-        assert_eq!(agenda.due(&queue("a")), None, "somebody works on it");
+        assert_eq!(agenda.due(&queue("a")), None, "the queue is checked out");
         assert!(agenda.take_due(Timestamp(50), 10).is_empty());
         assert_eq!(agenda.taken().len(), 2);
         agenda.note(&queue("a"), GROUP, Timestamp(40));
-        assert_eq!(agenda.taken().len(), 2, "somebody works on it whatever is noted");
+        assert_eq!(agenda.taken().len(), 2, "adding work leaves the queue checked out");
         let again = agenda.take_due(Timestamp(50), 10);
-        assert_eq!(again[0].1.due, BTreeMap::from([(GROUP, Timestamp(40))]), "only what is new");
+        assert_eq!(again[0].1.due, BTreeMap::from([(GROUP, Timestamp(40))]), "only the new work is returned");
     }
 
     #[test]
-    fn a_queue_that_cannot_be_reached_waits_whatever_comes() {
+    fn new_work_does_not_shorten_the_retry_delay_of_an_unreachable_queue() {
         let mut agenda = Agenda::default();
         let due = BTreeMap::from([(GROUP, Timestamp(5))]);
         let not_before = Timestamp(100);
@@ -196,21 +198,21 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_queue_is_forgotten_and_one_that_waits_for_a_switch_is_not() {
+    fn an_empty_queue_is_removed_but_one_with_a_paused_job_is_kept() {
         let mut agenda = Agenda::default();
         agenda.note(&queue("a"), GROUP, Timestamp(5));
         agenda.take_due(Timestamp(5), 10);
         agenda.note(&queue("a"), GROUP, Timestamp(7));
         agenda.put(&queue("a"), Rest::default());
-        assert_eq!(agenda.next(), Some(Timestamp(7)), "what came in between is not lost");
+        assert_eq!(agenda.next(), Some(Timestamp(7)), "work added while the queue was checked out is kept");
         agenda.take_due(Timestamp(7), 10);
         agenda.put(&queue("a"), Rest::default());
         assert_eq!((agenda.len(), agenda.next()), (0, None));
-        assert!(agenda.is_on_hold(&queue("b")), "nobody has heard of it");
+        assert!(agenda.is_on_hold(&queue("b")), "an unknown queue has nothing due");
         agenda.note(&queue("b"), GROUP, Timestamp(3));
-        assert!(!agenda.is_on_hold(&queue("b")), "it has something to do");
+        assert!(!agenda.is_on_hold(&queue("b")), "the queue has work due");
         agenda.take_due(Timestamp(5), 10);
-        assert!(!agenda.is_on_hold(&queue("b")), "somebody works on it");
+        assert!(!agenda.is_on_hold(&queue("b")), "the queue is checked out");
         agenda.put(&queue("b"), Rest { set_aside: true, ..Rest::default() });
         assert!(agenda.is_on_hold(&queue("b")));
         assert_eq!(agenda.set_aside(), [queue("b")]);

@@ -1,5 +1,5 @@
-//! Queues that wait because their hosts could not be reached, and that new mail has tried at once
-//! (`retry-upon-new-mail`).
+//! `retry-upon-new-mail`: when new mail arrives for a queue whose hosts were unreachable, the queue
+//! is retried early.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,14 +16,15 @@ use crate::context::Environment;
 use crate::destination::can_send::is_free;
 use crate::messages::Hasten;
 
-/// Queues remembered. One that is forgotten waits for its time.
+/// Maximum number of queues tracked. An evicted queue waits for its normal retry time.
 const QUEUES_MAX: usize = 10_000;
-/// However much mail comes, a server that does not answer is left alone for so long.
+/// Minimum interval between attempts at an unreachable server, however much mail arrives.
 const PAUSE: Duration = Duration::from_secs(10);
-/// Mail that another node has taken may be due a little later by the clock of this one.
+/// Allowance for clock skew: mail accepted by another node may appear to be due slightly in the
+/// future.
 const SKEW: Duration = Duration::from_secs(1);
 
-/// All that wait in this way.
+/// The deferred queues that have `retry-upon-new-mail` set.
 #[derive(Debug, Default)]
 pub(crate) struct Eager {
     queues: Mutex<HashMap<QueueName, Failure>>,
@@ -32,16 +33,17 @@ pub(crate) struct Eager {
 #[derive(Debug)]
 struct Failure {
     at: Instant,
-    /// New mail has come, and somebody is about to try the queue.
+    /// Whether new mail has arrived and a retry is already scheduled.
     is_expected: bool,
 }
 
 impl Eager {
-    /// The queue waits since `at`.
+    /// Records that the queue failed at `at` and is now deferred.
     pub(crate) fn put(&self, queue: &QueueName, at: Instant) {
         let mut queues = self.queues.lock();
         if queues.len() >= QUEUES_MAX && !queues.contains_key(queue) {
-            // It may be one whose mail has bounced since, and of which nobody tells any more.
+            // Evict an arbitrary entry. Entries go stale when a queue's mail bounces, because
+            // nothing removes them then.
             let any = queues.keys().next().cloned();
             if let Some(any) = any {
                 queues.remove(&any);
@@ -50,12 +52,13 @@ impl Eager {
         queues.insert(queue.clone(), Failure { at, is_expected: false });
     }
 
-    /// It does not wait any more.
+    /// Removes a queue that is no longer deferred.
     pub(crate) fn free(&self, queue: &QueueName) {
         self.queues.lock().remove(queue);
     }
 
-    /// Since when queues wait that are to be tried because of this work.
+    /// Returns the queues that this new work should trigger a retry of, each with the time of its
+    /// failure.
     fn woken(&self, wakes: &[Wake], now: Timestamp) -> Vec<(QueueName, Instant)> {
         let mut queues = self.queues.lock();
         if queues.is_empty() {
@@ -72,7 +75,7 @@ impl Eager {
         found
     }
 
-    /// Does it still wait since then? It is not remembered any longer.
+    /// Removes the queue and returns true if its latest failure is still the one at `since`.
     fn take(&self, queue: &QueueName, since: Instant) -> bool {
         let mut queues = self.queues.lock();
         let still = queues.get(queue).is_some_and(|failure| failure.at == since);
@@ -82,14 +85,14 @@ impl Eager {
         still
     }
 
-    /// Lets time pass.
+    /// Moves all failure times into the past, to simulate elapsed time.
     #[cfg(test)]
     pub(crate) fn grow_older(&self, by: Duration) {
         self.queues.lock().values_mut().for_each(|failure| failure.at -= by);
     }
 }
 
-/// Has queues tried for which new mail has come.
+/// Schedules a retry for each deferred queue that has received new mail.
 pub(crate) fn follow(
     env: &Arc<Environment>,
     scheduler: &Arc<Mutex<Addr<Scheduler>>>,
@@ -97,7 +100,7 @@ pub(crate) fn follow(
 ) {
     for (queue, since) in env.eager.woken(wakes, Timestamp::now()) {
         let trying = try_again(Arc::clone(env), Arc::clone(scheduler), queue, since);
-        // On failure the arbiter has stopped, and with it the node.
+        // Spawning fails only if the arbiter has stopped, which means that the node is stopping.
         env.arbiter().spawn(trying);
     }
 }
@@ -109,10 +112,10 @@ async fn try_again(
     since: Instant,
 ) {
     tokio::time::sleep_until((since + PAUSE).into()).await;
-    // In back-off mode it is slow on purpose.
+    // Skip queues that cannot send; in back-off mode the delay is intentional.
     if env.eager.take(&queue, since) && is_free(&env, &queue) {
         let scheduler = scheduler.lock().clone();
-        // One that is gone is replaced by one that looks at everything.
+        // If the scheduler has died, its replacement rechecks every queue.
         let _gone = scheduler.send(Hasten(queue)).await;
     }
 }
@@ -125,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_mail_has_a_waiting_queue_tried_once_for_each_failure() {
+    fn new_mail_triggers_one_retry_per_failure() {
         let (eager, queue): (_, QueueName) = (Eager::default(), "x.example".parse().unwrap());
         let (now, first) = (Timestamp::now(), monotonic());
         let wake = |is_new, due| {
@@ -133,13 +136,13 @@ mod tests {
             Wake { group, queue, due, is_new, arrivals: None }
         };
         let woken = |wake: Wake| eager.woken(&[wake], now).len();
-        assert_eq!(woken(wake(true, now)), 0, "it does not wait");
+        assert_eq!(woken(wake(true, now)), 0, "the queue is not deferred");
         eager.put(&queue, first);
-        assert_eq!(woken(wake(false, now)), 0, "a later attempt is not new mail");
-        assert_eq!(woken(wake(true, now + Duration::from_secs(60))), 0, "it is not due yet");
+        assert_eq!(woken(wake(false, now)), 0, "a rescheduled recipient is not new mail");
+        assert_eq!(woken(wake(true, now + Duration::from_secs(60))), 0, "the message is not due yet");
         assert_eq!(woken(wake(true, now)), 1);
-        assert_eq!(woken(wake(true, now)), 0, "somebody is about to try it");
-        // It was tried for another reason, and failed again.
+        assert_eq!(woken(wake(true, now)), 0, "a retry is already scheduled");
+        // The queue was retried for another reason and failed again.
         let second = first + Duration::from_secs(1);
         eager.put(&queue, second);
         assert!(!eager.take(&queue, first));

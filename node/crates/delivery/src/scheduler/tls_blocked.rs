@@ -1,8 +1,8 @@
-//! Queues that wait because of what the recipients' domain asks of encryption, and what in them does
-//! not have to: messages with `TLS-Required: no` (RFC 8689 3).
+//! Finds messages with `TLS-Required: no` (RFC 8689 3) in queues that are blocked by the recipient
+//! domain's TLS policy, since those messages need not wait.
 //!
-//! A queue is searched for them when it begins to wait, and again when more comes into it: for one
-//! that is new it is tried at once. No message is looked at twice, so that a long queue costs little.
+//! A queue is searched when it becomes blocked and again when new mail arrives; a new match
+//! triggers an immediate retry. No message is examined twice, so a long queue costs little.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -20,27 +20,27 @@ use crate::bulk::no_source_ip::{PAGE_ROWS, next_page};
 use crate::context::Environment;
 use crate::messages::Hasten;
 
-/// Queues remembered. One that is forgotten is searched from its start again.
+/// Maximum number of queues tracked. An evicted queue is searched from its beginning again.
 const QUEUES_MAX: usize = 10_000;
-/// Pages of a partition in one search; the next one goes on behind them.
+/// Maximum pages read per partition in one search. The next search continues from there.
 const PAGES_MAX: usize = 64;
-/// With more of them, a search is over for now.
+/// A search returns as soon as it has found this many messages.
 const FOUND_MAX: usize = 64;
-/// New work is gathered for so long.
+/// Delay before a search, so that it covers a burst of new mail.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// A message that does not have to wait.
+/// A message with `TLS-Required: no` that was found in a blocked queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Exempt {
-    /// The term in which this node leads its partition.
+    /// The Raft term in which this node leads the message's partition.
     pub(crate) term: u64,
     pub(crate) due: Timestamp,
     pub(crate) locator: Locator,
-    /// Numbers of the recipients that are due.
+    /// Indexes of the recipients that are due.
     pub(crate) recipients: Vec<u16>,
 }
 
-/// All queues that are held up, as far as they have been searched.
+/// The queues that are blocked by a TLS policy, with the progress of their searches.
 #[derive(Debug, Default)]
 pub(crate) struct HeldUp {
     queues: Mutex<HashMap<QueueName, Search>>,
@@ -48,7 +48,7 @@ pub(crate) struct HeldUp {
 
 #[derive(Debug, Default)]
 struct Search {
-    /// A look at new work is about to begin.
+    /// Whether a search of new mail is already scheduled.
     is_expected: bool,
     places: BTreeMap<GroupId, Place>,
 }
@@ -57,11 +57,12 @@ struct Search {
 #[derive(Debug, Default)]
 struct Place {
     term: u64,
-    /// What was due before this is known.
+    /// Rows due before this time have been searched.
     next: Timestamp,
-    /// What has become known since the last page was asked for: the page says nothing of it.
+    /// The earliest work added since the last page request. That page may not contain it.
     noted: Option<Timestamp>,
-    /// The first that was found and not sent: the next attempt begins with it.
+    /// The due time of the first message that was found but not sent. The next attempt resumes
+    /// there.
     left: Option<Timestamp>,
 }
 
@@ -77,7 +78,8 @@ impl Place {
 }
 
 impl HeldUp {
-    /// An attempt has failed, and what was left over is to be found again.
+    /// Records a blocked attempt, and rewinds the search to the messages that were found but not
+    /// sent.
     pub(crate) fn put(&self, queue: &QueueName) {
         let mut queues = self.queues.lock();
         if queues.len() >= QUEUES_MAX && !queues.contains_key(queue) {
@@ -93,12 +95,12 @@ impl HeldUp {
         }
     }
 
-    /// The queue is not held up, or not for this reason.
+    /// Removes a queue that is no longer blocked by a TLS policy.
     pub(crate) fn free(&self, queue: &QueueName) {
         self.queues.lock().remove(queue);
     }
 
-    /// There is new work. True when somebody has to look at it.
+    /// Records new work. Returns true if the caller must schedule a search.
     fn woken(&self, wake: &Wake, now: Timestamp) -> bool {
         let mut queues = self.queues.lock();
         let Some(search) = queues.get_mut(&wake.queue).filter(|_| wake.due <= now) else {
@@ -108,14 +110,14 @@ impl HeldUp {
         !std::mem::replace(&mut search.is_expected, true)
     }
 
-    /// The look begins: what comes from now on needs another.
+    /// Marks the scheduled search as started, so that later mail schedules another.
     fn begin(&self, queue: &QueueName) {
         if let Some(search) = self.queues.lock().get_mut(queue) {
             search.is_expected = false;
         }
     }
 
-    /// Where the next page begins; none when the queue is free.
+    /// The due time at which the next page starts, or `None` if the queue is not blocked.
     fn next(&self, queue: &QueueName, group: GroupId, term: u64) -> Option<Timestamp> {
         let mut queues = self.queues.lock();
         let place = queues.get_mut(queue)?.places.entry(group).or_default();
@@ -126,7 +128,7 @@ impl HeldUp {
         Some(place.next)
     }
 
-    /// A page was looked at.
+    /// Advances the search position after a page has been examined.
     fn advance(&self, queue: &QueueName, group: GroupId, to: Timestamp) {
         let mut queues = self.queues.lock();
         if let Some(place) = queues.get_mut(queue).and_then(|s| s.places.get_mut(&group)) {
@@ -134,7 +136,7 @@ impl HeldUp {
         }
     }
 
-    /// One was found and not sent.
+    /// Records that a message was found but not sent.
     pub(crate) fn leave(&self, queue: &QueueName, group: GroupId, due: Timestamp) {
         let mut queues = self.queues.lock();
         if let Some(place) = queues.get_mut(queue).and_then(|s| s.places.get_mut(&group)) {
@@ -143,8 +145,8 @@ impl HeldUp {
     }
 }
 
-/// Goes on where the last search has ended. Gives what was found; nothing when there is no more for
-/// now.
+/// Continues from where the last search ended and returns the messages found. An empty result means
+/// that there are no more for now.
 pub(crate) async fn search(env: &Environment, queue: &QueueName) -> Vec<Exempt> {
     let mut found = Vec::new();
     for (group, term) in env.work.led() {
@@ -173,7 +175,7 @@ pub(crate) async fn search(env: &Environment, queue: &QueueName) -> Vec<Exempt> 
     found
 }
 
-/// Those of a page.
+/// The messages with `TLS-Required: no` among the rows of one page.
 async fn among(env: &Environment, term: u64, rows: &[Due]) -> Vec<Exempt> {
     let mut found = Vec::new();
     for same in rows.chunk_by(|a, b| (a.locator, a.at) == (b.locator, b.at)) {
@@ -187,7 +189,7 @@ async fn among(env: &Environment, term: u64, rows: &[Due]) -> Vec<Exempt> {
     found
 }
 
-/// Has new work looked at in queues that are held up.
+/// Schedules a search of each blocked queue that has received new mail.
 pub(crate) fn follow(
     env: &Arc<Environment>,
     scheduler: &Arc<Mutex<Addr<Scheduler>>>,
@@ -196,12 +198,12 @@ pub(crate) fn follow(
     let now = Timestamp::now();
     for wake in wakes.iter().filter(|wake| env.held_up.woken(wake, now)) {
         let looking = look(Arc::clone(env), Arc::clone(scheduler), wake.queue.clone());
-        // On failure the arbiter has stopped, and with it the node.
+        // Spawning fails only if the arbiter has stopped, which means that the node is stopping.
         env.arbiter().spawn(looking);
     }
 }
 
-/// Tries the queue at once if there is something in it that does not have to wait.
+/// Searches the queue, and retries it immediately if it contains a message with `TLS-Required: no`.
 async fn look(env: Arc<Environment>, scheduler: Arc<Mutex<Addr<Scheduler>>>, queue: QueueName) {
     tokio::time::sleep(PAUSE).await;
     env.held_up.begin(&queue);
@@ -209,7 +211,7 @@ async fn look(env: Arc<Environment>, scheduler: Arc<Mutex<Addr<Scheduler>>>, que
     found.iter().for_each(|one| env.held_up.leave(&queue, one.locator.group, one.due));
     if !found.is_empty() {
         let scheduler = scheduler.lock().clone();
-        // One that is gone is replaced by one that looks at everything.
+        // If the scheduler has died, its replacement rechecks every queue.
         let _gone = scheduler.send(Hasten(queue)).await;
     }
 }
@@ -226,33 +228,33 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_looked_at_twice_and_nothing_is_missed() {
+    fn the_search_neither_repeats_nor_misses_rows() {
         let (held_up, queue): (_, QueueName) = (HeldUp::default(), "x.example".parse().unwrap());
         let next = |term| held_up.next(&queue, GROUP, term).map(|at| at.0);
         let advance = |to| held_up.advance(&queue, GROUP, Timestamp(to));
-        assert!(!held_up.woken(&wake(&queue, 1), Timestamp(9)), "it is not held up");
+        assert!(!held_up.woken(&wake(&queue, 1), Timestamp(9)), "the queue is not blocked");
         assert_eq!(next(1), None);
         held_up.put(&queue);
         assert_eq!(next(1), Some(0));
         advance(100);
         assert_eq!(next(1), Some(100));
-        // It came while the page was read, and lies within it.
+        // Work arrives during the page read, with a due time inside that page.
         assert!(held_up.woken(&wake(&queue, 150), Timestamp(200)));
-        assert!(!held_up.woken(&wake(&queue, 160), Timestamp(200)), "a look is expected already");
-        assert!(!held_up.woken(&wake(&queue, 300), Timestamp(200)), "it is not due yet");
+        assert!(!held_up.woken(&wake(&queue, 160), Timestamp(200)), "a search is already scheduled");
+        assert!(!held_up.woken(&wake(&queue, 300), Timestamp(200)), "the message is not due yet");
         advance(200);
         held_up.begin(&queue);
         assert_eq!(next(1), Some(150));
         advance(200);
         assert!(held_up.woken(&wake(&queue, 120), Timestamp(200)));
         assert_eq!(next(1), Some(120));
-        assert_eq!(next(2), Some(0), "another node may have led meanwhile");
+        assert_eq!(next(2), Some(0), "a new term restarts the search");
         held_up.free(&queue);
         assert_eq!(next(2), None);
     }
 
     #[test]
-    fn what_was_left_over_is_found_by_the_next_attempt_and_by_no_other_search() {
+    fn unsent_messages_are_found_again_only_by_the_next_attempt() {
         let (held_up, queue): (_, QueueName) = (HeldUp::default(), "x.example".parse().unwrap());
         held_up.put(&queue);
         held_up.next(&queue, GROUP, 1);

@@ -1,8 +1,9 @@
-//! Sessions in the queue of a rollup, which has mail for many domains. Each is opened for the domain of
-//! its first message, and takes mail for others as far as its host is theirs, too, and has proved what
-//! they ask for.
+//! Sessions of a rollup queue, which holds mail for many domains. A connection is opened for the
+//! domain of its first message. It also carries mail for other domains if the host is one of their
+//! MX hosts and satisfies their TLS policy.
 //!
-//! What is wrong with one domain holds up no other: its messages are told, and wait or bounce alone.
+//! A problem with one domain does not block the others: only its own messages are deferred or
+//! bounced.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -30,11 +31,11 @@ use crate::messages::{BatchEnd, SessionEvent};
 use crate::outcome::classify::{self, QueueFailure};
 use crate::tls::policy_lookup::Assessment;
 
-/// Domains remembered per connection.
+/// Maximum number of domains cached per connection.
 const DOMAINS_MAX: usize = 1000;
 
-/// Domains whose mail a connection may take, with what they ask of encryption, and until when that is
-/// known.
+/// The domains whose mail a connection may carry, each with its TLS policy inputs and the entry's
+/// expiry time.
 #[derive(Default)]
 pub(super) struct Served(HashMap<String, (Situation, Instant)>);
 
@@ -53,7 +54,7 @@ impl Served {
 }
 
 impl Link {
-    /// The connection was opened for this.
+    /// Records that the connection can carry the domain for which it was opened.
     fn serves(&mut self, purpose: Purpose<'_>) {
         if let (Some(domain), Some(situation)) = (purpose.domain, self.path.situation)
             && purpose.require == RequireTls::Unasked
@@ -63,16 +64,17 @@ impl Link {
     }
 }
 
-/// What came of the first message of a session.
+/// The result of handling a session's first message.
 enum First {
-    /// There is a connection for it.
+    /// A connection was opened for the message.
     Opened(Box<Link>, Vec<SocketAddr>),
-    /// It needs none, or can have none, which says nothing about others.
+    /// The message needed no connection, or none could be opened for a reason that does not affect
+    /// other messages.
     Done(BatchEnd),
     Over(SessionEnd),
 }
 
-/// Runs a session from its first message on.
+/// Runs a rollup session, which gets its first message before it connects.
 pub(super) async fn run(spec: &Spec, assignments: &mut mpsc::Receiver<Batch>) -> SessionEnd {
     spec.tell(SessionEvent::Willing).await;
     let mut is_counted = true;
@@ -89,7 +91,7 @@ pub(super) async fn run(spec: &Spec, assignments: &mut mpsc::Receiver<Batch>) ->
                 return serve(spec, *link, unreachable, Some(batch), assignments).await;
             }
             First::Done(result) => {
-                // What is left of it is free for others before they look for it.
+                // Release the batch's claims before the destination re-reads them.
                 drop(batch);
                 let last = result == BatchEnd::Lost;
                 spec.tell(SessionEvent::Ended { result, last }).await;
@@ -138,12 +140,14 @@ async fn first(spec: &Spec, batch: &Batch, is_counted: &mut bool) -> First {
         Err(Unopened::Failed { failure, path, hosts, .. }) => (failure, path, Some(hosts)),
     };
     if !failure.is_ordered() && !matches!(failure, QueueFailure::NoSource(_)) {
-        // Also when it says something about others: the next attempt begins with another domain.
+        // Defer this message even if the failure affects the whole queue, so that the next attempt
+        // starts with another domain.
         keep_only(spec, &mut loaded, &domain);
         let result = requiretls::unreached(spec, batch, &loaded, &path, &failure).await;
         let result = or_left(result, &loaded);
-        // Nobody else has its exchangers, its policy, or the wishes of its sender; and what a host
-        // refuses for good is lost, so others are asked for themselves where theirs may be another.
+        // The failure affects only this message if it came from its domain's route or TLS policy,
+        // or from its sender's TLS requirement. A bounce cannot be undone, so other domains, whose
+        // hosts may differ, get their own attempts.
         let bounces = matches!(failure, QueueFailure::Bounce { .. });
         let is_alone = is_by_domain
             || purpose.require != RequireTls::Unasked
@@ -154,15 +158,16 @@ async fn first(spec: &Spec, batch: &Batch, is_counted: &mut bool) -> First {
         if is_of_domain(spec, &failure, &hosts) {
             let is_known = hosts.is_empty();
             skip(spec, &failure, hosts).await;
-            // A session that begins anew leaves them alone.
+            // End the session, so that a new one starts with these hosts skipped.
             return if is_known { First::Done(result) } else { First::Over(SessionEnd::Finished) };
         }
     }
     First::Over(SessionEnd::Failed { failure, path, by_domain: false })
 }
 
-/// Does a host that gave no answer say nothing about other domains? So it is where a rollup takes hosts
-/// by patterns. Without `hosts` that were tried, the failure is what one of them said before.
+/// Whether an unresponsive host affects only this domain, as is the case when the rollup matches
+/// hosts by pattern. If `hosts` is empty, none was tried and the failure is a skipped host's
+/// earlier refusal.
 fn is_of_domain(spec: &Spec, failure: &QueueFailure, hosts: &[SocketAddr]) -> bool {
     let rollup = spec.config.rollups.named(&spec.queue.domain);
     let are_same =
@@ -170,25 +175,25 @@ fn is_of_domain(spec: &Spec, failure: &QueueFailure, hosts: &[SocketAddr]) -> bo
     !are_same && (hosts.is_empty() || failure.outcome().reply.is_empty())
 }
 
-/// Has hosts left alone for a while that only some domains of a rollup have.
+/// Asks the destination to skip failed hosts that serve only some of the rollup's domains.
 pub(super) async fn skip(spec: &Spec, failure: &QueueFailure, hosts: Vec<SocketAddr>) {
     if spec.is_shared && !hosts.is_empty() && is_of_domain(spec, failure, &hosts) {
         spec.tell(SessionEvent::Unreachable(hosts)).await;
     }
 }
 
-/// Recipients that were left out are still due.
+/// Changes the result to `NotTried` if some recipients were left out, since they are still due.
 fn or_left(result: BatchEnd, loaded: &Loaded) -> BatchEnd {
     if loaded.is_part && result != BatchEnd::Lost { BatchEnd::NotTried } else { result }
 }
 
-/// The domain by whose exchangers a recipient is reached.
+/// The domain whose MX hosts are used to reach a recipient.
 fn domain_of(spec: &Spec, loaded: &Loaded, waiting: &Waiting) -> String {
     let address = &loaded.stored.envelope.recipients[usize::from(waiting.recipient)].address;
     routed_by(&spec.config, &address.domain_key(), &spec.queue.vmta)
 }
 
-/// Leaves all recipients of other domains out.
+/// Removes the recipients of all other domains from the loaded message.
 fn keep_only(spec: &Spec, loaded: &mut Loaded, domain: &str) {
     let waiting = std::mem::take(&mut loaded.waiting);
     let (kept, others): (Vec<_>, Vec<_>) =
@@ -197,8 +202,9 @@ fn keep_only(spec: &Spec, loaded: &mut Loaded, domain: &str) {
     loaded.is_part |= !others.is_empty();
 }
 
-/// Lets mail for a domain wait whose name servers do not answer: to look for its route would ask them
-/// again, and hold up all that comes after it. None if they do, or nobody needs them.
+/// Defers mail for a domain whose name servers do not respond, since a route lookup would query
+/// them again and block the messages behind it. Returns `None` if they respond or no lookup is
+/// needed.
 async fn put_off(
     spec: &Spec,
     batch: &Batch,
@@ -215,16 +221,17 @@ async fn put_off(
     Some(or_left(result, loaded))
 }
 
-/// Lets recipients go on in queues of their own whose domains are not, or no longer, in the rollup.
-/// While no name server answers, they stay.
+/// Moves recipients whose domain is not, or no longer, in the rollup to their own queues.
+/// Recipients stay while their MX lookup fails.
 async fn send_home(spec: &Spec, batch: &Batch, loaded: &mut Loaded) -> Result<(), BatchEnd> {
     let vmta = &spec.queue.vmta;
-    // By an older configuration than that of other queues, mail would come back at once.
+    // Use the current configuration. With the session's older one, the other queue could move the
+    // mail straight back.
     let config = spec.env.config.load_full();
     let recipients = &loaded.stored.envelope.recipients;
     let key = |waiting: &Waiting| recipients[usize::from(waiting.recipient)].address.domain_key();
     let domains: BTreeSet<String> = loaded.waiting.iter().map(key).collect();
-    // All at once, since each may take long.
+    // Resolve all domains concurrently, since each lookup may be slow.
     let home = |domain: String| {
         let (exchangers, config) = (&spec.env.exchangers, &config);
         async move {
@@ -253,8 +260,8 @@ async fn send_home(spec: &Spec, batch: &Batch, loaded: &mut Loaded) -> Result<()
     if loaded.waiting.is_empty() { Err(BatchEnd::Reported { later: None }) } else { Ok(()) }
 }
 
-/// Counts the first message under the limits of the source address that it has got. None if it has to
-/// wait for them.
+/// Charges the first message to the limits of the source address that was chosen for it. Returns
+/// `None` if the message must wait for them.
 pub(super) async fn admit(spec: &Spec, source: Option<IpAddr>, mut batch: Batch) -> Option<Batch> {
     if may_go(spec, source, &mut batch) {
         return Some(batch);
@@ -264,7 +271,7 @@ pub(super) async fn admit(spec: &Spec, source: Option<IpAddr>, mut batch: Batch)
     None
 }
 
-/// Counts a message under the limits of a source address, unless they are against it.
+/// Charges a message to the limits of a source address. Returns false if they do not allow it now.
 fn may_go(spec: &Spec, source: Option<IpAddr>, batch: &mut Batch) -> bool {
     let Some(source) = source else { return true };
     let (of_source, limits) = (OfSources::new(&spec.settings, &spec.queue), &spec.env.limits);
@@ -279,11 +286,12 @@ fn may_go(spec: &Spec, source: Option<IpAddr>, batch: &mut Batch) -> bool {
     true
 }
 
-/// Makes the connection fit for a message: another one takes its place if need be. Recipients for whom
-/// it does not do are left out.
+/// Ensures that the connection can carry a message, reconnecting if necessary. Recipients that it
+/// cannot serve are left out.
 ///
 /// # Errors
-/// What became of the message when it cannot be sent now.
+///
+/// Returns the result of the batch if the message cannot be sent now.
 pub(super) async fn fit(
     spec: &Spec,
     link: &mut Link,
@@ -316,7 +324,8 @@ pub(super) async fn fit(
         link.serves(purpose);
         let source = link.source;
         if source != before {
-            // The destination counts what follows by the address of which it was told last.
+            // The destination charges later batches to the source address that was last reported to
+            // it.
             spec.tell(SessionEvent::Ready { unreachable: Vec::new(), source }).await;
             if !may_go(spec, source, batch) {
                 return Err(ready(BatchEnd::NotTried));
@@ -327,7 +336,8 @@ pub(super) async fn fit(
     Ok(())
 }
 
-/// The message, if it is known already that the connection does for all of its recipients.
+/// Returns the message if the connection is already known to serve all of its recipients, so that
+/// it can be prefetched.
 pub(super) fn foresee(spec: &Spec, link: &Link, mut loaded: Loaded) -> Option<Loaded> {
     if !spec.is_shared {
         return Some(loaded);
@@ -338,9 +348,9 @@ pub(super) fn foresee(spec: &Spec, link: &Link, mut loaded: Loaded) -> Option<Lo
     (loaded.stored.envelope.require_tls != RequireTls::Required).then_some(loaded)
 }
 
-/// Does an open connection do for mail to this domain?
+/// Whether the open connection can carry mail for `domain`.
 async fn is_served(spec: &Spec, link: &mut Link, domain: &str, require: RequireTls) -> bool {
-    // Who requires TLS asks more of the way than others.
+    // REQUIRETLS has stricter routing requirements, so it cannot use the cache.
     if require != RequireTls::Required && link.served.get(domain).is_some() {
         return true;
     }
@@ -351,7 +361,7 @@ async fn is_served(spec: &Spec, link: &mut Link, domain: &str, require: RequireT
         return true;
     }
     let situation = Assessment::of(spec.asker(require), &candidate).await.situation;
-    // A certificate for one name proves nothing about another.
+    // A certificate verified for one host name does not authenticate another name.
     let is_named = candidate.host == name;
     let fits =
         situation.accepts(link.proof) && (is_named || situation.rule().demand == Demand::Nothing);
@@ -361,7 +371,8 @@ async fn is_served(spec: &Spec, link: &mut Link, domain: &str, require: RequireT
     fits
 }
 
-/// The host of the connection as an exchanger of this domain; none if it is not one.
+/// The connected host as a routing candidate for `domain`, or `None` if it is not one of the
+/// domain's MX hosts.
 async fn as_exchanger(
     spec: &Spec,
     name: &str,
@@ -393,8 +404,8 @@ async fn as_exchanger(
     None
 }
 
-/// Hosts that the settings name are held to what a domain asks of encryption if they are its
-/// exchangers, or if nobody knows.
+/// Applies the domain's TLS policy to hosts from `smtp-hosts` if they are among its MX hosts, or if
+/// the MX lookup fails.
 pub(super) async fn vouch(spec: &Spec, domain: &str, candidates: &mut [Candidate]) {
     if spec.settings.smtp_hosts.is_empty() {
         return;

@@ -1,5 +1,4 @@
-//! A resolver that knows what it was told, and how far that can be believed; and policies and
-//! reports of encryption.
+//! Fakes for DNS and DNSSEC lookups, MTA-STS policies and TLS-RPT reporting.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -13,16 +12,16 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
-/// Other names do not exist.
+/// A resolver backed by tables. Names that are not listed do not exist.
 #[derive(Default)]
 pub(crate) struct Table {
     pub(crate) mx: HashMap<String, Result<Vec<Mx>, DnsError>>,
-    /// Domains whose exchangers were asked for, each time.
+    /// The domain of every MX query, in order.
     pub(crate) asked: Mutex<Vec<String>>,
     pub(crate) hosts: HashMap<String, Vec<IpAddr>>,
-    /// Is everything signed?
+    /// Whether all answers are reported as DNSSEC-secure.
     pub(crate) signed: bool,
-    /// By owner; others have none.
+    /// TLSA records by owner name. Other names have none.
     pub(crate) tlsa: HashMap<String, Result<Vec<Tlsa>, Unanswered>>,
 }
 
@@ -78,7 +77,7 @@ impl Validate for Table {
     }
 }
 
-/// Policies by domain.
+/// MTA-STS policies by domain.
 #[derive(Default)]
 pub(crate) struct Policies(pub(crate) HashMap<String, StsAnswer>);
 
@@ -89,7 +88,7 @@ impl StsPolicies for Policies {
     }
 }
 
-/// What was counted.
+/// The TLS-RPT events that were reported.
 #[derive(Default)]
 pub(crate) struct Noted(pub(crate) Mutex<Vec<TlsEvent>>);
 

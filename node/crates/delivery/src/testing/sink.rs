@@ -1,4 +1,4 @@
-//! A small SMTP server.
+//! A small SMTP sink that tests deliver to.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -14,15 +14,15 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify as Bell;
 use tokio_rustls::TlsAcceptor;
 
-/// What a test server does about TLS.
+/// How the test server handles STARTTLS.
 #[derive(Clone)]
 pub(crate) enum Tls {
     NotOffered,
     Refused,
     Garbage,
-    /// It closes the connection instead of answering.
+    /// Closes the connection instead of replying to STARTTLS.
     Hangs,
-    /// More than the reply to STARTTLS, in one write.
+    /// Sends an extra plaintext reply in the same write as the reply to STARTTLS.
     Injects,
     Offered(TlsAcceptor),
 }
@@ -32,22 +32,22 @@ pub(crate) enum Tls {
 pub(crate) struct Behaviour {
     pub(crate) tls: Tls,
     pub(crate) greeting: &'static str,
-    /// What the first connections hear in its place.
+    /// Greetings that the first connections get instead of `greeting`.
     pub(crate) first_greetings: &'static [&'static str],
-    /// Keywords offered inside TLS, each with its line end.
+    /// Extra EHLO lines advertised inside TLS, each ending in CRLF.
     pub(crate) in_tls: &'static str,
-    /// Answers to RCPT by the start of the address; others are accepted.
+    /// Replies to RCPT by address prefix. Other recipients are accepted.
     pub(crate) rcpt: Vec<(&'static str, &'static str)>,
-    /// From so many recipients of a message on, RCPT is answered so.
+    /// Once a message has this many recipients, further RCPT commands get this reply.
     pub(crate) too_many: Option<(usize, &'static str)>,
-    /// After so many messages on a connection MAIL is answered `421`.
+    /// After this many messages on a connection, MAIL gets a `421`.
     pub(crate) closes_after: usize,
-    /// The answer to a message waits for a permit.
+    /// If set, the reply to the final dot waits for a permit.
     pub(crate) gate: Option<Arc<tokio::sync::Semaphore>>,
     pub(crate) final_answer: &'static str,
-    /// Reading a message waits for a permit.
+    /// If set, the server waits for a permit before it reads the message data.
     pub(crate) data_gate: Option<Arc<tokio::sync::Semaphore>>,
-    /// The answer to RSET.
+    /// The reply to RSET.
     pub(crate) rset: &'static str,
 }
 
@@ -76,16 +76,16 @@ pub(crate) struct Received {
     pub(crate) recipients: Vec<String>,
     pub(crate) data: String,
     pub(crate) encrypted: bool,
-    /// Parameters of MAIL.
+    /// The parameters of the MAIL command.
     pub(crate) mail: String,
-    /// The next message began before this one was answered.
+    /// Whether the next message was pipelined before this one got its reply.
     pub(crate) is_followed: bool,
 }
 
 #[derive(Default)]
 struct Seen {
     messages: Vec<Received>,
-    /// Whole messages that have come, answered or not.
+    /// The number of complete messages received, whether or not they have been replied to.
     arrivals: usize,
     connections: usize,
 }
@@ -95,11 +95,11 @@ struct Seen {
 pub(crate) struct Sink {
     pub(crate) address: SocketAddr,
     seen: Arc<Mutex<Seen>>,
-    /// Rung when a whole message has come, before it is answered.
+    /// Notified when a complete message has been received, before the reply is sent.
     pub(crate) arrived: Arc<Bell>,
-    /// Rung when a message begins.
+    /// Notified when the server has accepted a DATA command.
     pub(crate) data_began: Arc<Bell>,
-    /// To be rung: a connection that waits for a command behind EHLO is ended.
+    /// A test notifies this to make the server time out a connection that is idle after EHLO.
     pub(crate) loses_patience: Arc<Bell>,
 }
 
@@ -119,7 +119,7 @@ impl Sink {
                     (serving.clone(), Behaviour { greeting, ..behaviour.clone() });
                 sink.seen.lock().connections += 1;
                 tokio::task::spawn_local(async move {
-                    // A client that goes away is not the server's concern.
+                    // Errors only mean that the client disconnected.
                     drop(sink.serve(stream, &behaviour).await);
                 });
             }
@@ -159,7 +159,7 @@ impl Sink {
         Ok(())
     }
 
-    /// True when TLS is to begin.
+    /// Serves SMTP commands. Returns true if a TLS handshake should follow.
     async fn talk<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: &mut BufStream<S>,
@@ -282,7 +282,8 @@ async fn read_data<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// TLS of a server with this file of certificate and key; `clients` are those that it lets in.
+/// A TLS acceptor using the certificate and key in `path`. If `clients` is given, it is the CA file
+/// against which client certificates are required to verify.
 pub(crate) fn accepting(path: PathBuf, clients: Option<PathBuf>) -> TlsAcceptor {
     let tls = ServerTls {
         certificate: CertificateFile { path, password: None },

@@ -15,22 +15,23 @@ use crate::route::egress::{Cut, Egress, NoTunnel, Places, Route, Tunnel};
 use crate::testing::{self, Behaviour, FakeQueue, Message, Noted, Policies, Sink, Table};
 use crate::*;
 
-/// Other nodes, which are all this process: loopback has every address.
+/// A fake cluster whose nodes all run in this process, using loopback addresses as source
+/// addresses.
 #[derive(Default)]
 struct Cluster {
     places: Mutex<HashMap<u8, Places>>,
     changes: watch::Sender<u64>,
-    /// Nodes that do not answer.
+    /// Nodes that do not respond.
     dead: Mutex<Vec<NodeId>>,
-    /// One for all tunnels of a node: it dies when this becomes true.
+    /// One flag per node; setting it breaks all of that node's tunnels.
     deaths: Mutex<HashMap<NodeId, watch::Sender<bool>>>,
-    /// The same when it is about to stop.
+    /// Setting this signals to all tunnels that their node is about to stop.
     leaving: watch::Sender<bool>,
     opened: Mutex<Vec<(NodeId, std::net::IpAddr)>>,
 }
 
 impl Cluster {
-    /// `127.0.0.LAST` is on these nodes; n1 is this one.
+    /// Assigns `127.0.0.<last>` to the given nodes. Node 1 is the local node.
     fn put(&self, last: u8, nodes: &[u64]) {
         let here = nodes.contains(&1);
         let others = nodes.iter().filter(|node| **node != 1).map(|node| NodeId(*node)).collect();
@@ -84,7 +85,7 @@ impl Egress for Cluster {
     }
 }
 
-/// A tunnel that is cut when its node dies.
+/// A tunnel that breaks when its node is killed.
 struct Mortal {
     stream: TcpStream,
     died: Pin<Box<dyn Future<Output = ()> + Send>>,
@@ -170,7 +171,7 @@ fn queue() -> QueueName {
 }
 
 #[actix_rt::test]
-async fn addresses_of_this_node_and_of_another_take_turns_and_the_row_tells_which() {
+async fn local_and_remote_source_addresses_are_used_round_robin_and_recorded() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&sink, "max-msg-per-connection 1\n max-smtp-out 1");
     site.cluster.put(2, &[1]);
@@ -195,7 +196,7 @@ async fn addresses_of_this_node_and_of_another_take_turns_and_the_row_tells_whic
 }
 
 #[actix_rt::test]
-async fn a_message_waits_for_its_address_with_a_reason_and_goes_out_when_it_is_there() {
+async fn a_message_is_deferred_with_a_reason_until_its_source_address_is_back() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&sink, "");
     site.cluster.put(2, &[]);
@@ -212,7 +213,7 @@ async fn a_message_waits_for_its_address_with_a_reason_and_goes_out_when_it_is_t
     let activity = site.delivery.activity().remove(&queue()).unwrap();
     assert_eq!(activity.last_error.unwrap().1, reason);
     assert!(activity.retry_at.unwrap() > Timestamp::now() + Duration::from_secs(60));
-    // Tried again in vain, it is not told again.
+    // A second failed attempt adds no second record for the message.
     site.delivery.wake(queue());
     site.queue.until(|state| (state.records.len() == 2).then_some(())).await;
     site.cluster.put(3, &[4]);
@@ -222,7 +223,7 @@ async fn a_message_waits_for_its_address_with_a_reason_and_goes_out_when_it_is_t
 }
 
 #[actix_rt::test]
-async fn what_came_by_a_pool_goes_on_by_members_that_can_send_and_nothing_else_does() {
+async fn only_mail_submitted_to_a_pool_fails_over_to_members_that_can_send() {
     let sink = Sink::start(Behaviour::default()).await;
     let pool = "</domain>\n<virtual-mta w>\n smtp-source-host 127.0.0.4 four.example\n\
         </virtual-mta>\n<virtual-mta u>\n smtp-source-host 127.0.0.5 five.example\n\
@@ -247,14 +248,14 @@ async fn what_came_by_a_pool_goes_on_by_members_that_can_send_and_nothing_else_d
     assert_eq!(told.iter().filter(moved).count(), 2);
     let sent = rows.iter().filter(|row| row.kind == RecordType::Delivery);
     assert!(sent.clone().all(|row| row.vmta == "w" || row.vmta == "u"), "{rows:#?}");
-    // The last one came by no pool.
+    // The remaining message was not submitted to a pool, so it waits for its own address.
     site.cluster.put(2, &[1]);
     site.queue.until_empty().await;
     assert_eq!(sink.messages()[4].helo, "two.example");
 }
 
 #[actix_rt::test]
-async fn what_comes_to_a_queue_that_waits_is_told_or_goes_on_too() {
+async fn new_mail_for_a_queue_without_a_source_address_is_deferred_or_fails_over() {
     let sink = Sink::start(Behaviour::default()).await;
     let pool = "</domain>\n<virtual-mta w>\n smtp-source-host 127.0.0.4 four.example\n\
         </virtual-mta>\n<virtual-mta-pool p>\n virtual-mta v\n virtual-mta w\n\
@@ -270,11 +271,11 @@ async fn what_comes_to_a_queue_that_waits_is_told_or_goes_on_too() {
         site.queue.look(|state| state.rows().iter().map(|row| row.kind).collect::<Vec<_>>());
     assert_eq!(kinds.iter().filter(|kind| **kind == RecordType::Transient).count(), 3);
     assert_eq!(sink.messages()[0].helo, "four.example");
-    assert_eq!(site.queue.look(|state| state.records.len()), 1, "nothing was tried for them");
+    assert_eq!(site.queue.look(|state| state.records.len()), 1, "the new messages cause no connection attempt");
 }
 
 #[actix_rt::test]
-async fn a_message_between_final_dot_and_report_is_in_doubt_whoever_has_the_address() {
+async fn a_tunnelled_message_is_in_doubt_between_final_dot_and_commit() {
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let behaviour = Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() };
     let sink = Sink::start(behaviour).await;
@@ -283,7 +284,7 @@ async fn a_message_between_final_dot_and_report_is_in_doubt_whoever_has_the_addr
     site.queue.submit(message());
     sink.arrived.notified().await;
     let known = || site.queue.look(|state| state.dots.iter().map(|dot| dot.1).collect::<Vec<_>>());
-    assert_eq!(known(), [None], "only the leader's session can tell");
+    assert_eq!(known(), [None], "only the session on the leader knows the result");
     assert_eq!(*site.cluster.opened.lock(), [(NodeId(3), [127, 0, 0, 3].into())]);
     gate.add_permits(1);
     site.queue.until_empty().await;
@@ -291,7 +292,7 @@ async fn a_message_between_final_dot_and_report_is_in_doubt_whoever_has_the_addr
 }
 
 #[actix_rt::test]
-async fn another_address_takes_over_when_the_owner_does_not_answer() {
+async fn another_address_is_used_when_the_owning_node_does_not_respond() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&sink, "max-msg-per-connection 1\n max-smtp-out 1");
     site.cluster.put(2, &[1]);
@@ -303,12 +304,13 @@ async fn another_address_takes_over_when_the_owner_does_not_answer() {
     let rows = site.queue.look(testing::State::rows);
     assert_eq!(rows.len(), 3, "no message was deferred");
     assert!(rows.iter().all(|row| row.dlv_source_ip == "127.0.0.2"));
-    assert!(!site.cluster.opened.lock().is_empty(), "the owner was asked");
+    assert!(!site.cluster.opened.lock().is_empty(), "a tunnel to the owning node was attempted");
 }
 
 #[actix_rt::test]
-async fn a_message_whose_tunnel_breaks_before_the_end_is_sent_by_another_address_at_once() {
-    // The body is more than a server takes that does not read it.
+async fn a_tunnel_failure_before_the_final_dot_retries_at_once_from_another_address() {
+    // The body is too large for the socket buffers, so the transfer stalls while the server does
+    // not read.
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let stall = Some(Arc::clone(&gate));
     let sink = Sink::start(Behaviour { data_gate: stall, ..Behaviour::default() }).await;
@@ -324,12 +326,12 @@ async fn a_message_whose_tunnel_breaks_before_the_end_is_sent_by_another_address
     site.queue.until_empty().await;
     let messages = sink.messages();
     assert_eq!((messages.len(), messages[0].helo.as_str()), (1, "two.example"));
-    assert!(messages[0].data.len() > 10_000_000, "all of it");
-    assert_eq!(site.queue.look(|state| state.count(Class::Deferred)), 0, "not even an attempt");
+    assert!(messages[0].data.len() > 10_000_000, "the whole body arrived");
+    assert_eq!(site.queue.look(|state| state.count(Class::Deferred)), 0, "the interrupted transfer does not count as an attempt");
 }
 
 #[actix_rt::test]
-async fn a_message_whose_tunnel_breaks_after_the_end_is_not_lost_and_does_not_bounce() {
+async fn a_tunnel_failure_after_the_final_dot_defers_the_message() {
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let sink = Sink::start(Behaviour { gate: Some(gate), ..Behaviour::default() }).await;
     let site = Site::start(&sink, "bounce-upon-transfer-failure yes");
@@ -358,22 +360,22 @@ async fn sessions_through_a_node_that_is_about_to_stop_end_after_their_message()
     gate.add_permits(1);
     site.queue.until_empty().await;
     assert_eq!(site.queue.look(|state| state.count(Class::Delivered)), 1);
-    // The second one is opened for the next message and left without another.
+    // The next message opens a second connection, which then stays idle.
     site.cluster.leaving.send_replace(false);
     gate.add_permits(1);
     site.send().await;
-    assert_eq!((sink.connections(), connections()), (2, 1), "a session of its own, kept open");
+    assert_eq!((sink.connections(), connections()), (2, 1), "a new session was opened and stays open");
     site.cluster.leaving.send_replace(true);
     let closed = async {
         while connections() > 0 {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), closed).await.expect("it leaves while idle");
+    tokio::time::timeout(Duration::from_secs(10), closed).await.expect("the idle session should close");
 }
 
 #[actix_rt::test]
-async fn a_server_that_refuses_is_not_the_owners_fault() {
+async fn a_refusal_by_the_server_does_not_fail_over_to_another_source_address() {
     let sink =
         Sink::start(Behaviour { greeting: "421 4.3.2 go away", ..Behaviour::default() }).await;
     let site = Site::start(&sink, "");
@@ -382,5 +384,5 @@ async fn a_server_that_refuses_is_not_the_owners_fault() {
     site.queue.submit(message());
     let row = site.queue.until(|state| state.records.first().cloned()).await;
     assert_eq!(row.dsn_diag, "smtp;421 4.3.2 go away");
-    assert_eq!(site.cluster.opened.lock().len(), 1, "the other address would not help");
+    assert_eq!(site.cluster.opened.lock().len(), 1, "the other address is not tried");
 }

@@ -1,4 +1,4 @@
-//! Faults on our own side: bodies that cannot be read, and results that cannot be recorded.
+//! Tests for local failures: unreadable message bodies and results that cannot be committed.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use super::{Site, domain, to};
 use crate::outcome::hold::MAX_UNKNOWN_ATTEMPTS;
 use crate::testing::{Behaviour, Message, Sink, State};
 
-/// Queues a damaged message. Delivery runs on this thread, so it cannot see it in between.
+/// Queues a message and marks its body as damaged. Delivery runs on this thread, so it cannot see
+/// the message between the two steps.
 fn damaged(site: &Site, message: Message<'_>, fault: BodyFault) -> Locator {
     let at = site.queue.submit(message);
     site.queue.faults.lock().insert(at, fault);
@@ -56,7 +57,7 @@ async fn a_lost_body_bounces_without_blaming_the_address_and_other_mail_flows() 
 }
 
 #[actix_rt::test]
-async fn a_lost_body_reaches_no_file_program_or_web_server_and_no_copy_is_made() {
+async fn a_lost_body_is_not_delivered_by_file_pipe_or_http_and_gets_no_bcc_copy() {
     let directory = tempfile::TempDir::new().unwrap();
     let path = directory.path().join("out").display().to_string();
     for kind in [
@@ -128,7 +129,7 @@ async fn a_result_that_is_refused_as_too_large_holds_its_recipients() {
     let at = site.queue.submit(to(&["a@x.example", "b@x.example"]));
     let reason = until_held(&site, at).await;
     assert_eq!(reason, "held: the result of the last attempt (2.0.0) is too large to record");
-    assert!(!site.queue.until(|state| state.dots[0].1).await, "it is marked as unknown");
+    assert!(!site.queue.until(|state| state.dots[0].1).await, "the result is marked as unknown");
     *site.queue.too_large.lock() = false;
     site.queue.submit(Message::default());
     site.queue.until(|state| (state.count(Class::Delivered) == 1).then_some(())).await;
@@ -151,7 +152,7 @@ async fn only_recipients_with_too_many_unknown_results_are_held() {
 }
 
 #[test]
-fn at_level_1_a_node_counts_the_unknown_attempts_that_it_sees() {
+fn at_cluster_level_1_a_node_counts_unknown_attempts_in_memory() {
     let at = Locator { group: crate::testing::GROUP, index: 1, slot: 0 };
     let mut waiting = Message::default().stored(at, Timestamp(1)).waiting.remove(0);
     let seen = crate::outcome::hold::UnknownAttempts::default();
@@ -168,7 +169,7 @@ fn at_level_1_a_node_counts_the_unknown_attempts_that_it_sees() {
 }
 
 #[actix_rt::test]
-async fn a_result_is_recorded_only_after_the_marks_of_earlier_attempts() {
+async fn a_result_is_committed_only_after_earlier_unknown_attempts_are_marked() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&domain("x.example", &sink, ""));
     *site.queue.marking.lock() = true;

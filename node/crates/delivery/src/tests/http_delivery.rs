@@ -1,4 +1,5 @@
-//! `type http-delivery`: what a web server gets, and what its answers do.
+//! Tests for `type http-delivery`: the requests that a web server receives and the effect of its
+//! responses.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -9,7 +10,7 @@ use convoy_tls::testing::web_server::WebServer;
 use super::{Site, to};
 use crate::testing::{Message, State, Table};
 
-/// Delivery of `x.example` to a server of that name.
+/// Starts delivery with `x.example` routed to the web server under the name `host`.
 fn site(server: &WebServer, host: &str) -> Site {
     let (port, authorities) = (server.port, server.authorities.display());
     let text = format!(
@@ -21,7 +22,7 @@ fn site(server: &WebServer, host: &str) -> Site {
 }
 
 #[actix_rt::test]
-async fn each_recipient_is_posted_and_its_row_tells_how() {
+async fn each_recipient_is_posted_and_gets_an_accounting_record() {
     let server = WebServer::start(&["hook.test"]).await;
     server.answers("202 Accepted", "text/plain", "thanks");
     let site = site(&server, "hook.test");
@@ -45,14 +46,14 @@ async fn each_recipient_is_posted_and_its_row_tells_how() {
     site.queue.look(|state| assert!(state.dots.iter().all(|(_, known)| *known == Some(true))));
 }
 
-/// The content of a request.
+/// The JSON body of a request.
 fn content(request: &[u8]) -> serde_json::Value {
     let end = request.windows(4).position(|window| window == b"\r\n\r\n").unwrap();
     serde_json::from_slice(&request[end + 4..]).unwrap()
 }
 
 #[actix_rt::test]
-async fn an_operator_sees_the_next_post() {
+async fn a_trace_shows_the_next_http_request() {
     let server = WebServer::start(&["hook.test"]).await;
     server.answers("202 Accepted", "text/plain", "thanks");
     let site = site(&server, "hook.test");
@@ -69,13 +70,13 @@ async fn an_operator_sees_the_next_post() {
 }
 
 #[actix_rt::test]
-async fn an_answer_may_concern_one_message_or_all() {
+async fn an_http_error_affects_one_message_or_the_whole_queue() {
     let server = WebServer::start(&["hook.test"]).await;
     server.answers("422 No", "text/plain", "");
     let site = site(&server, "hook.test");
     site.send(to(&["a@x.example"])).await;
     assert_eq!(site.queue.look(|state| state.rows().remove(0)).kind.short(), "b");
-    // The others of its queue do not wait for it.
+    // These statuses defer only the message, not its queue.
     for (count, status) in [(2, "500 Oops"), (3, "404 Gone")] {
         server.answers(status, "text/plain", "");
         site.queue.submit(to(&["a@x.example"]));
@@ -90,7 +91,7 @@ async fn an_answer_may_concern_one_message_or_all() {
 }
 
 #[actix_rt::test]
-async fn a_server_that_cannot_prove_itself_gets_nothing() {
+async fn a_server_with_an_invalid_certificate_gets_no_request() {
     let server = WebServer::start(&["hook.test"]).await;
     let site = site(&server, "other.test");
     site.queue.submit(to(&["a@x.example"]));
@@ -101,7 +102,7 @@ async fn a_server_that_cannot_prove_itself_gets_nothing() {
 }
 
 #[actix_rt::test]
-async fn what_requires_tls_is_not_posted_in_clear() {
+async fn a_requiretls_message_is_not_posted_in_plaintext() {
     let text = "<domain x.example>\n type http-delivery\n http-delivery-url http://hook.test/in\n\
                 </domain>\n";
     let site = Site::with_resolver(text, Table::default());

@@ -1,4 +1,4 @@
-//! What replies with a pattern do to the mail of a queue.
+//! Tests for the effect of reply patterns on a queue's mail.
 
 use convoy_base::clock::Timestamp;
 use convoy_message::{Class, Record};
@@ -7,7 +7,7 @@ use super::{Site, to};
 use crate::testing::{self, Behaviour, Sink};
 use crate::*;
 
-/// A domain with a list of patterns, whose mail goes to these servers in order.
+/// Starts delivery with the given reply patterns, routing mail to `sinks` in order.
 fn site(rules: &str, sinks: &[&Sink], rest: &str) -> Site {
     let hosts: Vec<String> =
         sinks.iter().map(|sink| format!("[127.0.0.1]:{}", sink.address.port())).collect();
@@ -40,13 +40,13 @@ fn retry_at(site: &Site) -> Option<Timestamp> {
     site.delivery.activity().remove(&name("{default}"))?.retry_at
 }
 
-/// The rows of failures of the whole queue, once there are so many.
+/// Waits for at least `count` `tq` accounting records and returns them.
 async fn queue_rows(site: &Site, count: usize) -> Vec<Record> {
     site.queue.until(|state| (state.records.len() >= count).then(|| state.records.clone())).await
 }
 
 #[actix_rt::test]
-async fn a_host_that_is_to_be_skipped_says_nothing_about_the_message() {
+async fn skip_mx_retries_the_recipient_on_the_next_host() {
     let full = answering(&[("a@", "552 5.2.2 disk full")]).await;
     let other = Sink::start(Behaviour::default()).await;
     let site = site("/disk full/ skip-mx", &[&full, &other], "max-smtp-out 1");
@@ -60,7 +60,7 @@ async fn a_host_that_is_to_be_skipped_says_nothing_about_the_message() {
 }
 
 #[actix_rt::test]
-async fn a_recipient_bounces_that_was_refused_for_now() {
+async fn bounce_rcpt_turns_a_deferral_into_a_bounce() {
     let sink = answering(&[("a@", "452 4.2.2 over quota")]).await;
     let site = site("/over quota/ bounce-rcpt", &[&sink], "");
     site.send(to(&["a@x.example", "b@x.example"])).await;
@@ -71,7 +71,7 @@ async fn a_recipient_bounces_that_was_refused_for_now() {
 }
 
 #[actix_rt::test]
-async fn a_queue_bounces_with_all_that_waits_for_later() {
+async fn bounce_queue_also_bounces_messages_that_are_not_yet_due() {
     let sink = answering(&[("later@", "450 4.2.1 later"), ("a@", "550 5.7.1 banned")]).await;
     let site = site("/banned/ bounce-queue", &[&sink], "max-smtp-out 1");
     site.queue.submit(to(&["later@x.example"]));
@@ -84,13 +84,13 @@ async fn a_queue_bounces_with_all_that_waits_for_later() {
         let last = rows.iter().rfind(|row| row.rcpt == "later@x.example").unwrap();
         assert_eq!(last.dsn_diag, "x-pmta;bounce-queue;reply:550 5.7.1 banned");
     });
-    // What comes later finds out for itself.
+    // Mail that arrives afterwards gets its own attempt.
     site.send(to(&["b@x.example"])).await;
     assert_eq!(sink.messages().len(), 1);
 }
 
 #[actix_rt::test]
-async fn a_queue_waits_although_its_server_answers() {
+async fn defer_queue_defers_the_queue_although_the_server_is_reachable() {
     let sink = answering(&[("a@", "450 4.7.1 slow down")]).await;
     let rest = "max-smtp-out 1\n retry-after 2h";
     let site = site("/slow down/ defer-queue", &[&sink], rest);
@@ -103,13 +103,13 @@ async fn a_queue_waits_although_its_server_answers() {
 }
 
 #[actix_rt::test]
-async fn a_queue_in_back_off_mode_goes_by_other_settings() {
+async fn a_queue_in_back_off_mode_uses_the_back_off_settings() {
     let sink = greeting("421 4.7.0 too many connections").await;
     let rest = "retry-after 10m\n backoff-retry-after 5h\n backoff-to-normal-after 3h";
     let site = site("/too many/ mode=backoff", &[&sink], rest);
     site.queue.submit(to(&["a@x.example"]));
     queue_rows(&site, 1).await;
-    // With the mode ends the wait that it made longer.
+    // The back-off retry interval is cut short by the end of back-off mode.
     let (wait, hour) =
         (retry_at(&site).unwrap().since(Timestamp::now()), Duration::from_secs(3600));
     assert!(wait > 2 * hour && wait <= 3 * hour, "{wait:?}");
@@ -132,7 +132,7 @@ async fn a_source_address_that_is_blocked_is_not_used_again() {
 }
 
 #[actix_rt::test]
-async fn mail_goes_on_at_once_from_an_address_that_is_not_blocked() {
+async fn mail_is_retried_at_once_from_an_address_that_is_not_blocked() {
     let first_greetings = &["554 5.7.1 blocked"];
     let sink = Sink::start(Behaviour { first_greetings, ..Behaviour::default() }).await;
     let site = site("/blocked/ disable-source-ip,skip-mx", &[&sink], "max-smtp-out 1");
@@ -141,7 +141,7 @@ async fn mail_goes_on_at_once_from_an_address_that_is_not_blocked() {
 }
 
 #[actix_rt::test]
-async fn each_address_is_tried_before_a_host_is_left_alone() {
+async fn each_source_address_is_tried_before_a_host_is_skipped() {
     let sink = answering(&[("a@", "550 5.7.1 blocked")]).await;
     let site = site("/blocked/ disable-source-ip,skip-mx", &[&sink], "max-smtp-out 1");
     site.queue.submit(testing::Message { vmta: "two", ..to(&["a@x.example"]) });
@@ -152,7 +152,7 @@ async fn each_address_is_tried_before_a_host_is_left_alone() {
 }
 
 #[actix_rt::test]
-async fn a_queue_that_loses_a_second_address_spares_the_third() {
+async fn a_queue_is_deferred_after_a_second_address_is_disabled_to_protect_the_third() {
     let by_greeting = || greeting("421 4.7.1 blocked");
     let by_rcpt = || answering(&[("a@", "550 5.7.1 blocked")]);
     for (sink, rule) in [
@@ -174,14 +174,14 @@ async fn a_queue_that_loses_a_second_address_spares_the_third() {
 }
 
 #[actix_rt::test]
-async fn mail_goes_on_by_another_virtual_mta() {
+async fn back_off_mode_reroutes_mail_to_another_virtual_mta() {
     let sink = answering(&[("a@", "450 4.2.1 later"), ("b@", "421 4.7.0 too many")]).await;
     let rest = "max-smtp-out 1\n backoff-reroute-to-virtual-mta two";
     let site = site("/too many/ mode=backoff", &[&sink], rest);
     for address in ["a@x.example", "b@x.example"] {
         site.queue.submit(to(&[address]));
     }
-    // What waits for a later time moves, too, and is tried at once by the other one.
+    // Deferred messages move too, and the new virtual MTA tries them immediately.
     let moved = site.queue.until(|state| {
         let queues =
             state.messages.values().map(|(stored, _)| &stored.envelope.recipients[0].queue);

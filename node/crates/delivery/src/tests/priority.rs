@@ -1,4 +1,4 @@
-//! What queues do when there are too few connections for all, and when new mail comes.
+//! Tests for queue priorities when connections are scarce, and for `retry-upon-new-mail`.
 
 use std::time::Duration;
 
@@ -8,13 +8,14 @@ use super::{Site, to};
 use crate::testing::{Behaviour, GROUP, Message, Sink};
 use crate::*;
 
-/// A domain whose mail goes to `sink`.
+/// A `<domain>` section that routes mail to `sink`.
 fn domain(name: &str, sink: &Sink, rest: &str) -> String {
     let port = sink.address.port();
     format!("<domain {name}>\n smtp-hosts [127.0.0.1]:{port}\n{rest}\n</domain>\n")
 }
 
-/// One connection for a newsletter and for another domain with a higher priority.
+/// Starts delivery with a single connection slot, shared by a newsletter domain and a
+/// higher-priority domain.
 fn site(newsletter: &Sink, reset: &Sink, rest: &str) -> Site {
     Site::start(&format!(
         "total-max-smtp-out 1\n{}{}",
@@ -23,7 +24,7 @@ fn site(newsletter: &Sink, reset: &Sink, rest: &str) -> Site {
     ))
 }
 
-/// Waits until somebody has found no free connection.
+/// Waits until a queue has found no free connection slot.
 async fn until_scarce(site: &Site) {
     while !site.delivery.env.limits.are_scarce() {
         tokio::task::yield_now().await;
@@ -31,7 +32,7 @@ async fn until_scarce(site: &Site) {
 }
 
 #[actix_rt::test]
-async fn a_higher_priority_goes_on_after_the_current_message_of_a_lower_one() {
+async fn a_higher_priority_preempts_a_lower_one_after_its_current_message() {
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let behaviour = Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() };
     let (newsletter, reset) =
@@ -45,15 +46,15 @@ async fn a_higher_priority_goes_on_after_the_current_message_of_a_lower_one() {
     until_scarce(&site).await;
     gate.add_permits(40);
     reset.arrived.notified().await;
-    assert_eq!(newsletter.messages().len(), 1, "no other was begun and ended");
+    assert_eq!(newsletter.messages().len(), 1, "only the current newsletter message was completed");
     site.queue.until_empty().await;
-    assert_eq!((newsletter.messages().len(), reset.messages().len()), (40, 1), "each once");
+    assert_eq!((newsletter.messages().len(), reset.messages().len()), (40, 1), "each message is delivered exactly once");
     assert_eq!(site.queue.look(|state| state.count(Class::Deferred)), 0);
 }
 
 #[actix_rt::test]
-async fn a_connection_to_a_server_that_says_nothing_gives_way() {
-    // Connections are made, and nobody greets.
+async fn a_connection_waiting_for_a_greeting_is_preempted() {
+    // This server accepts connections but never sends a greeting.
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = silent.local_addr().unwrap().port();
     let reset = Sink::start(Behaviour::default()).await;
@@ -68,8 +69,9 @@ async fn a_connection_to_a_server_that_says_nothing_gives_way() {
 }
 
 #[actix_rt::test]
-async fn a_message_that_is_interrupted_is_sent_again_and_was_not_received_before() {
-    // The body is more than a server takes that does not read it.
+async fn a_message_interrupted_by_preemption_is_resent_without_a_duplicate() {
+    // The body is too large for the socket buffers, so the transfer stalls while the server does
+    // not read.
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let behaviour = Behaviour { data_gate: Some(Arc::clone(&gate)), ..Behaviour::default() };
     let (newsletter, reset) =
@@ -84,12 +86,12 @@ async fn a_message_that_is_interrupted_is_sent_again_and_was_not_received_before
     gate.add_permits(2);
     site.queue.until_empty().await;
     assert_eq!((newsletter.arrivals(), newsletter.messages().len()), (1, 1));
-    assert!(newsletter.messages()[0].data.len() > 10_000_000, "all of it");
-    assert_eq!(site.queue.look(|state| state.count(Class::Deferred)), 0, "not even an attempt");
+    assert!(newsletter.messages()[0].data.len() > 10_000_000, "the whole body arrived");
+    assert_eq!(site.queue.look(|state| state.count(Class::Deferred)), 0, "the interrupted transfer does not count as an attempt");
 }
 
 #[actix_rt::test]
-async fn a_message_is_broken_off_for_the_next_leader_unless_its_domain_forbids_it() {
+async fn a_leadership_transfer_cancels_a_message_unless_its_domain_forbids_it() {
     let body = format!("Subject: long\r\n\r\n{}", "0123456789abcdef\r\n".repeat(600_000));
     for (line, broken_off) in [("", 1), ("allow-cancel-during-transfer no", 0)] {
         let gate = Arc::new(tokio::sync::Semaphore::new(0));
@@ -108,7 +110,7 @@ async fn a_message_is_broken_off_for_the_next_leader_unless_its_domain_forbids_i
 }
 
 #[actix_rt::test]
-async fn new_mail_has_a_queue_tried_that_waits_for_its_server() {
+async fn new_mail_triggers_a_retry_of_an_unreachable_queue() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     drop(listener);

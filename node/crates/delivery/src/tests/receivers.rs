@@ -1,4 +1,4 @@
-//! Receiving servers that do not keep to the rules, and what becomes of their mail.
+//! Tests for delivery to servers that misbehave.
 
 use convoy_base::id::QueueName;
 use convoy_message::Class;
@@ -6,7 +6,7 @@ use convoy_message::Class;
 use super::{Site, to};
 use crate::testing::{Behaviour, Sink, Tls};
 
-/// Mail for all domains goes to `sinks`, in this order.
+/// Starts delivery with all domains routed to `sinks`, in order.
 fn site(sinks: &[&Sink], rest: &str) -> Site {
     let hosts: Vec<String> =
         sinks.iter().map(|sink| format!("[127.0.0.1]:{}", sink.address.port())).collect();
@@ -14,7 +14,7 @@ fn site(sinks: &[&Sink], rest: &str) -> Site {
 }
 
 #[actix_rt::test]
-async fn a_server_that_says_too_much_gets_all_of_its_mail() {
+async fn a_server_that_sends_extra_replies_gets_each_message_once() {
     let final_answer = "250 2.0.0 stored\r\n250 2.0.0 stored";
     let sink = Sink::start(Behaviour { final_answer, ..Behaviour::default() }).await;
     for pipelining in ["ignore-pipelining yes", "ignore-pipelining no"] {
@@ -24,13 +24,13 @@ async fn a_server_that_says_too_much_gets_all_of_its_mail() {
             site.queue.submit(to(&["a@x.example"]));
         }
         site.queue.until_empty().await;
-        assert_eq!(sink.messages().len() - before, 30, "each once with {pipelining}");
-        site.queue.look(|state| assert_eq!(state.outcomes().len(), 30, "and by one attempt"));
+        assert_eq!(sink.messages().len() - before, 30, "each message is delivered exactly once with {pipelining}");
+        site.queue.look(|state| assert_eq!(state.outcomes().len(), 30, "each message needs only one attempt"));
     }
 }
 
 #[actix_rt::test]
-async fn a_server_that_cannot_begin_anew_gets_the_next_message_over_another_connection() {
+async fn a_server_that_rejects_rset_gets_the_next_message_on_a_new_connection() {
     let (rcpt, rset) = (vec![("gone@", "550 5.1.1 no such user")], "502 5.5.1 not implemented");
     let sink = Sink::start(Behaviour { rcpt, rset, ..Behaviour::default() }).await;
     let site = site(&[&sink], "max-smtp-out 1");
@@ -43,7 +43,7 @@ async fn a_server_that_cannot_begin_anew_gets_the_next_message_over_another_conn
 }
 
 #[actix_rt::test]
-async fn a_host_that_refuses_everybody_does_not_speak_for_the_others() {
+async fn a_5xx_greeting_bounces_mail_only_if_all_hosts_give_one() {
     let greeting = |greeting| Sink::start(Behaviour { greeting, ..Behaviour::default() });
     let refuses = greeting("554 5.7.1 no mail here").await;
     let takes = Sink::start(Behaviour::default()).await;
@@ -65,7 +65,7 @@ async fn a_host_that_refuses_everybody_does_not_speak_for_the_others() {
 }
 
 #[actix_rt::test]
-async fn mail_waits_for_a_server_that_wants_tls_while_tls_with_it_fails() {
+async fn mail_is_deferred_when_the_server_requires_tls_and_the_handshake_fails() {
     let rcpt = vec![("", "530 5.7.0 Must issue a STARTTLS command first")];
     let sink = Sink::start(Behaviour { rcpt, tls: Tls::Hangs, ..Behaviour::default() }).await;
     let failing = site(&[&sink], "use-starttls yes");
@@ -73,22 +73,22 @@ async fn mail_waits_for_a_server_that_wants_tls_while_tls_with_it_fails() {
     let row = failing.queue_row().await;
     assert!(row.dsn_diag.starts_with("smtp;530 5.7.0 Must issue"), "{row:?}");
     failing.queue.look(|state| assert_eq!((state.messages.len(), state.reports.len()), (1, 0)));
-    // In clear it would get nothing in the next attempt either.
+    // Plaintext would be refused again, so the next attempt must also try TLS first.
     let queue: QueueName = "x.example".parse().unwrap();
     while failing.delivery.activity().get(&queue).is_none_or(|a| a.retry_at.is_none()) {
         tokio::task::yield_now().await;
     }
     failing.delivery.wake(queue);
     failing.queue.until(|state| (state.records.len() > 1).then_some(())).await;
-    assert_eq!(sink.connections(), 4, "two with a handshake, each with one in clear behind it");
-    // Where TLS is switched off, waiting would not help.
+    assert_eq!(sink.connections(), 4, "two TLS attempts, each followed by a plaintext one");
+    // With TLS disabled, retrying would not help, so the message bounces.
     let switched_off = site(&[&sink], "use-starttls no");
     switched_off.send(to(&["a@x.example"])).await;
     switched_off.queue.look(|state| assert_eq!(state.count(Class::Bounced), 1));
 }
 
 #[actix_rt::test]
-async fn a_host_that_has_had_enough_of_a_connection_is_available() {
+async fn a_421_after_several_messages_does_not_mark_the_host_unavailable() {
     let brief = Sink::start(Behaviour { closes_after: 2, ..Behaviour::default() }).await;
     let other = Sink::start(Behaviour::default()).await;
     let rest = "max-smtp-out 1\n smtp-421-means-mx-unavailable yes";

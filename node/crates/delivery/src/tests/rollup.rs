@@ -1,4 +1,4 @@
-//! Domains that have the queue of a rollup together.
+//! Tests for domains that share the queue of an MX rollup.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -14,8 +14,8 @@ use crate::route::egress;
 use crate::testing::{Behaviour, FakeQueue, Message, Noted, Policies, Sink, State, Table};
 use crate::*;
 
-/// Two domains of one exchanger, two whose exchangers have one address, one that cannot be reached, two
-/// whose exchangers count as different, and one that has nothing to do with them.
+/// Test domains and their MX hosts: two that share a host, two whose hosts share an address, one
+/// that is unreachable, two whose hosts count as distinct, and one outside any rollup.
 const EXCHANGERS: [(&str, &str); 8] = [
     ("a.test", "mx.big.test"),
     ("b.test", "mx.big.test"),
@@ -39,7 +39,8 @@ struct Site {
     table: Arc<Table>,
 }
 
-/// All exchangers but the dead one are `sink`; `rest` is for all domains.
+/// A configuration in which every MX host except the dead one is `sink`. `rest` applies to all
+/// domains.
 fn configuration(sink: &Sink, rest: &str) -> Config {
     let text = format!(
         "host-name mta.example\n<acct-file acct.csv>\n records d, b, t, tq\n</acct-file>\n\
@@ -83,14 +84,14 @@ impl Site {
         Self { queue, delivery, config, table }
     }
 
-    /// The first row about a recipient.
+    /// Waits for the first accounting record of a recipient.
     async fn row(&self, rcpt: &str) -> Record {
         let of = |state: &State| state.rows().into_iter().find(|row| row.rcpt == rcpt);
         self.queue.until(of).await
     }
 }
 
-/// Recipients that have gone on in another queue.
+/// The number of recipients that were moved to another queue.
 fn moved(state: &State) -> usize {
     let results = state.reports.iter().flat_map(|report| &report.results);
     results.filter(|result| result.moved_to.is_some()).count()
@@ -101,7 +102,7 @@ fn to<'a>(recipients: &'a [&'a str]) -> Message<'a> {
 }
 
 #[actix_rt::test]
-async fn mail_goes_by_the_queue_and_the_connections_of_the_rollup() {
+async fn mail_uses_the_queue_and_the_connections_of_the_rollup() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&sink, Policies::default(), "max-smtp-out 1");
     for (recipients, queue) in [
@@ -121,12 +122,12 @@ async fn mail_goes_by_the_queue_and_the_connections_of_the_rollup() {
     let queue: QueueName = "a.test".parse().unwrap();
     let events = site.delivery.activity().remove(&queue).unwrap().events;
     let events: Vec<String> = events.into_iter().map(|event| event.text).collect();
-    // Nothing was sent from there.
-    assert_eq!(events, ["1 messages go on in the queue of big.rollup"]);
+    // Nothing was sent from the domain's own queue.
+    assert_eq!(events, ["1 messages moved to the queue of big.rollup"]);
 }
 
 #[actix_rt::test]
-async fn a_domain_that_cannot_be_reached_holds_up_no_other() {
+async fn an_unreachable_domain_does_not_block_the_others() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&sink, Policies::default(), "max-smtp-out 1");
     site.queue.submit(to(&["u@dead.test", "u@c.test"]));
@@ -138,11 +139,11 @@ async fn a_domain_that_cannot_be_reached_holds_up_no_other() {
 }
 
 #[actix_rt::test]
-async fn a_host_that_refuses_one_domain_for_good_bounces_no_other_mail() {
+async fn a_permanent_refusal_for_one_domain_does_not_bounce_other_domains() {
     let first_greetings = &["554 5.7.1 not for you"];
     let sink = Sink::start(Behaviour { first_greetings, ..Behaviour::default() }).await;
     let site = Site::start(&sink, Policies::default(), "max-smtp-out 1");
-    // All are in the queue of the rollup before it connects.
+    // Pause the rollup's queue until both recipients have moved into it.
     let paused_queues = vec!["mail.rollup/*".to_owned()];
     site.queue.switches.send_replace(Switches { paused_queues, ..Switches::default() });
     site.queue.submit(to(&["u@c.test", "u@d.test"]));
@@ -153,7 +154,7 @@ async fn a_host_that_refuses_one_domain_for_good_bounces_no_other_mail() {
 }
 
 #[actix_rt::test]
-async fn mail_that_waits_for_a_host_says_what_that_host_has_said() {
+async fn mail_deferred_by_a_skipped_host_records_the_reply_of_that_host() {
     let rcpt = vec![("u@c.test", "550 5.7.1 you are blocked")];
     let sink = Sink::start(Behaviour { rcpt, ..Behaviour::default() }).await;
     let rest = "</domain>\n<smtp-pattern-list rules>\n reply /blocked/ skip-mx\n\
@@ -166,25 +167,25 @@ async fn mail_that_waits_for_a_host_says_what_that_host_has_said() {
 }
 
 #[actix_rt::test]
-async fn a_session_older_than_the_configuration_sends_no_mail_back() {
+async fn a_session_with_an_old_configuration_does_not_move_mail_back() {
     let sink = Sink::start(Behaviour::default()).await;
     let alone = "max-smtp-out 1\n</domain>\n<domain b.test>\n disable-mx-rollup yes";
     let site = Site::start(&sink, Policies::default(), alone);
     site.queue.submit(to(&["u@a.test"]));
     site.row("u@a.test").await;
-    // The queue of the rollup has not heard of it, and keeps its session.
+    // The rollup's queue is not notified of the change, so it keeps its session.
     site.config.store(Arc::new(configuration(&sink, "max-smtp-out 1")));
     site.queue.submit(to(&["u@b.test"]));
     let row = site.row("u@b.test").await;
     assert_eq!((row.kind, row.queue.as_str()), (RecordType::Delivery, "big.rollup/{default}"));
-    assert_eq!(site.queue.look(moved), 2, "each has moved once");
+    assert_eq!(site.queue.look(moved), 2, "each recipient was moved once");
 }
 
 #[actix_rt::test]
-async fn silent_name_servers_are_not_asked_for_each_message() {
+async fn unresponsive_name_servers_are_not_queried_for_each_message() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Site::start(&sink, Policies::default(), "max-smtp-out 1");
-    // Who has an address at the name of a rollup is in its queue from the beginning.
+    // A recipient whose domain is the rollup's own name starts out in the rollup's queue.
     let silent = ["1@mail.rollup", "2@mail.rollup", "3@mail.rollup"];
     for rcpt in silent.into_iter().chain(["u@c.test"]) {
         site.queue.submit(to(&[rcpt]));
@@ -199,12 +200,12 @@ async fn silent_name_servers_are_not_asked_for_each_message() {
 }
 
 #[actix_rt::test]
-async fn a_rate_holds_for_a_source_address_that_a_session_changes_to() {
+async fn a_per_source_rate_applies_after_a_session_switches_to_that_address() {
     let sink = Sink::start(Behaviour::default()).await;
     let rest = "max-smtp-out 1\n source-ip-max-msg-rate 127.0.0.2/32 1/s";
     let site = Site::start(&sink, Policies::default(), rest);
     let start = monotonic();
-    // Each needs another connection than the one before it, and the addresses take turns.
+    // Each message needs a new connection, and the source addresses alternate.
     for rcpt in ["1@e.test", "2@f.test", "3@e.test", "4@f.test"] {
         site.queue.submit(Message { vmta: "v", ..to(&[rcpt]) });
         site.row(rcpt).await;
@@ -216,7 +217,7 @@ async fn a_rate_holds_for_a_source_address_that_a_session_changes_to() {
 }
 
 #[actix_rt::test]
-async fn the_policy_of_a_domain_holds_for_its_mail_alone() {
+async fn the_tls_policy_of_a_domain_applies_only_to_its_own_mail() {
     let sink = Sink::start(Behaviour::default()).await;
     let mx = vec![mta_sts::Pattern::parse("mx.big.test").unwrap()];
     let max_age = Duration::from_secs(86_400);
@@ -224,7 +225,8 @@ async fn the_policy_of_a_domain_holds_for_its_mail_alone() {
     let policy = StsAnswer::Policy(Arc::new(policy));
     let policies = Policies(HashMap::from([("b.test".to_owned(), policy)]));
     let site = Site::start(&sink, policies, "use-mta-sts yes\n max-smtp-out 1");
-    // The server offers no TLS: who insists on it does not get it, be the connection open or not.
+    // The server offers no TLS, so mail for the enforcing domain is deferred whether or not a
+    // connection is already open.
     site.queue.submit(to(&["first@b.test"]));
     assert_eq!(site.row("first@b.test").await.kind, RecordType::Transient);
     site.queue.submit(to(&["u@a.test", "second@b.test"]));

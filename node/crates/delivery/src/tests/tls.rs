@@ -1,5 +1,5 @@
-//! Encryption of deliveries as DANE, MTA-STS and the sender want it, with doubles for everything
-//! but the connection.
+//! Tests for outbound TLS under DANE, MTA-STS and REQUIRETLS. Everything except the connection is
+//! faked.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -25,7 +25,7 @@ use crate::*;
 const HOST: &str = "mx.x.example";
 const LOOPBACK: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
-/// Certificates have names of their own: chains are looked for by name.
+/// Gives each certificate a unique subject, because chain building looks issuers up by name.
 static NEXT: AtomicU32 = AtomicU32::new(1);
 
 /// A server's certificate.
@@ -57,12 +57,13 @@ impl Identity {
         Sink::start(Behaviour { tls, in_tls, ..Behaviour::default() }).await
     }
 
-    /// The directive by which its certificate verifies.
+    /// The directive that makes this certificate trusted.
     fn trusted(&self) -> String {
         format!("smtp-tls-ca-file {}", self.directory.path().join("ca.pem").display())
     }
 
-    /// A record that names it, or another certificate.
+    /// A TLSA record that matches this certificate if `good` is true, and another certificate
+    /// otherwise.
     fn record(&self, good: bool) -> Vec<Tlsa> {
         let mut data = self.der.clone();
         if !good {
@@ -72,7 +73,7 @@ impl Identity {
     }
 }
 
-/// Names that lead to `sink`.
+/// DNS records that route `x.example` to `sink`.
 fn table(sink: &Sink, tlsa: Result<Vec<Tlsa>, Unanswered>) -> Table {
     let mx = Mx { preference: 10, host: HOST.to_owned() };
     let owner = format!("_{}._tcp.{HOST}", sink.address.port());
@@ -127,7 +128,7 @@ impl Site {
         self.queue.until(|state| state.rows().last().cloned()).await
     }
 
-    /// The row of a queue that waits.
+    /// Submits a message and returns the `tq` record of the deferred queue.
     async fn waits(&self) -> Record {
         self.queue.submit(Message::default());
         self.queue.until(|state| state.records.first().cloned()).await
@@ -151,7 +152,7 @@ fn words(row: &Record) -> (&str, &str) {
 }
 
 #[actix_rt::test]
-async fn a_matching_record_is_proof_enough() {
+async fn a_matching_tlsa_record_authenticates_the_server() {
     let identity = Identity::new();
     let sink = identity.sink("").await;
     let table = table(&sink, Ok(identity.record(true)));
@@ -165,7 +166,7 @@ async fn a_matching_record_is_proof_enough() {
 }
 
 #[actix_rt::test]
-async fn a_record_that_does_not_match_stops_the_delivery() {
+async fn a_tlsa_mismatch_defers_delivery() {
     let identity = Identity::new();
     let sink = identity.sink("").await;
     let table = table(&sink, Ok(identity.record(false)));
@@ -179,7 +180,7 @@ async fn a_record_that_does_not_match_stops_the_delivery() {
 }
 
 #[actix_rt::test]
-async fn an_attacker_who_strips_starttls_gets_nothing_where_there_are_records() {
+async fn tlsa_records_prevent_starttls_stripping() {
     let identity = Identity::new();
     let sink = Sink::start(Behaviour::default()).await;
     let table = table(&sink, Ok(identity.record(true)));
@@ -190,9 +191,9 @@ async fn an_attacker_who_strips_starttls_gets_nothing_where_there_are_records() 
     assert_eq!(site.failure(), ResultType::StarttlsNotSupported);
 }
 
-/// A server from whose answers STARTTLS was taken, under every policy there is.
+/// Tests a server whose EHLO reply has had STARTTLS stripped, under every policy.
 #[actix_rt::test]
-async fn stripping_starttls_gains_clear_text_only_where_it_is_allowed() {
+async fn stripping_starttls_leads_to_plaintext_only_where_the_policy_allows_it() {
     let identity = Identity::new();
     let roots = identity.trusted();
     let [enforce, testing] =
@@ -229,7 +230,7 @@ async fn stripping_starttls_gains_clear_text_only_where_it_is_allowed() {
 }
 
 #[actix_rt::test]
-async fn replies_injected_before_the_handshake_are_not_heard() {
+async fn replies_injected_before_the_handshake_are_rejected() {
     let sink = Sink::start(Behaviour { tls: Tls::Injects, ..Behaviour::default() }).await;
     let names = table(&sink, Ok(Vec::new()));
     let site = Site::start(&sink, names, StsAnswer::None, "require-starttls yes");
@@ -241,11 +242,11 @@ async fn replies_injected_before_the_handshake_are_not_heard() {
     let site = Site::start(&sink, names, StsAnswer::None, "use-starttls yes");
     let row = site.delivered(RequireTls::Unasked).await;
     assert_eq!(words(&row), ("may", "Clear (handshake failed)"));
-    assert_eq!(sink.connections(), 3, "clear text has a connection of its own");
+    assert_eq!(sink.connections(), 3, "the plaintext fallback uses a new connection");
 }
 
 #[actix_rt::test]
-async fn the_fallback_waits_or_never_comes() {
+async fn tls_fallback_is_immediate_delayed_or_disabled() {
     for (when, delivered) in [("at-once", true), ("after-delay", false), ("never", false)] {
         let sink = Sink::start(Behaviour { tls: Tls::Garbage, ..Behaviour::default() }).await;
         let names = table(&sink, Ok(Vec::new()));
@@ -259,7 +260,7 @@ async fn the_fallback_waits_or_never_comes() {
         assert_eq!(row.kind == RecordType::Delivery, delivered, "{when}: {row:?}");
         assert_eq!(sink.messages().len(), usize::from(delivered));
         if when == "after-delay" {
-            // An operator's impatience counts as the end of the wait.
+            // A retry forced by an operator counts as the end of the delay.
             site.delivery.wake("x.example".parse().unwrap());
             let row = site.queue.until(|state| state.rows().first().cloned()).await;
             assert_eq!(words(&row), ("may", "Clear (handshake failed)"));
@@ -268,7 +269,7 @@ async fn the_fallback_waits_or_never_comes() {
 }
 
 #[actix_rt::test]
-async fn answers_that_do_not_validate_are_no_answers() {
+async fn dnssec_validation_failures_defer_delivery() {
     for why in [Unanswered::Bogus, Unanswered::Failed("DNS server answered SERVFAIL".into())] {
         let identity = Identity::new();
         let sink = identity.sink("").await;
@@ -280,7 +281,7 @@ async fn answers_that_do_not_validate_are_no_answers() {
         assert_eq!(sink.connections(), 0);
         assert_eq!(site.failure(), ResultType::DnssecInvalid);
     }
-    // Nor is there a way to the domain then.
+    // An MX lookup that fails validation defers the queue too.
     let sink = Sink::start(Behaviour::default()).await;
     let mut names = table(&sink, Ok(Vec::new()));
     let temporary = DnsError::Temporary("the answer does not validate".to_owned());
@@ -293,7 +294,7 @@ async fn answers_that_do_not_validate_are_no_answers() {
 }
 
 #[actix_rt::test]
-async fn records_that_cannot_be_used_still_demand_encryption() {
+async fn unusable_tlsa_records_still_require_encryption() {
     let useless = Tlsa { usage: 1, selector: 0, matching: 1, data: vec![0; 32] };
     let identity = Identity::new();
     let sink = identity.sink("").await;
@@ -309,7 +310,7 @@ async fn records_that_cannot_be_used_still_demand_encryption() {
 }
 
 #[actix_rt::test]
-async fn without_the_directive_nobody_asks() {
+async fn dane_and_mta_sts_are_ignored_unless_enabled() {
     let identity = Identity::new();
     let sink = Sink::start(Behaviour::default()).await;
     let table = table(&sink, Ok(identity.record(true)));
@@ -321,7 +322,7 @@ async fn without_the_directive_nobody_asks() {
 }
 
 #[actix_rt::test]
-async fn an_enforced_policy_names_the_hosts_and_wants_good_certificates() {
+async fn an_enforced_mta_sts_policy_requires_a_listed_host_and_a_valid_certificate() {
     let identity = Identity::new();
     let sink = identity.sink("").await;
     let start = |mx: &str, rest: &str| {
@@ -348,7 +349,7 @@ async fn an_enforced_policy_names_the_hosts_and_wants_good_certificates() {
 }
 
 #[actix_rt::test]
-async fn a_server_that_sends_strangers_away_has_not_encrypted_anything() {
+async fn a_missing_client_certificate_counts_as_a_failed_handshake() {
     let identity = Identity::new();
     let [own, clients] = ["server.pem", "ca.pem"].map(|name| identity.directory.path().join(name));
     let tls = Tls::Offered(accepting(own, Some(clients)));
@@ -356,7 +357,7 @@ async fn a_server_that_sends_strangers_away_has_not_encrypted_anything() {
     let names = table(&sink, Ok(Vec::new()));
     let site = Site::start(&sink, names, StsAnswer::None, "require-starttls yes");
     let row = site.waits().await;
-    // Under TLS 1.3 the client's handshake is done before it hears of that.
+    // Under TLS 1.3 the client completes its handshake before it sees the rejection.
     let why = "and TLS is required: the server ended TLS: certificate required";
     assert!(row.dsn_diag.contains(why), "{}", row.dsn_diag);
     assert_eq!(words(&row), ("encrypt", ""));
@@ -365,7 +366,7 @@ async fn a_server_that_sends_strangers_away_has_not_encrypted_anything() {
 }
 
 #[actix_rt::test]
-async fn a_policy_in_testing_is_reported_and_stops_nothing() {
+async fn an_mta_sts_policy_in_testing_mode_is_reported_but_not_enforced() {
     let sink = Sink::start(Behaviour::default()).await;
     let testing = policy(mta_sts::Mode::Testing, "*.x.example");
     let site = Site::start(&sink, table(&sink, Ok(Vec::new())), testing, "use-mta-sts yes");
@@ -375,7 +376,7 @@ async fn a_policy_in_testing_is_reported_and_stops_nothing() {
 }
 
 #[actix_rt::test]
-async fn a_message_that_requires_tls_gets_a_session_that_is_fit_for_it() {
+async fn a_requiretls_message_gets_a_new_authenticated_connection() {
     let identity = Identity::new();
     let sink = identity.sink("250-REQUIRETLS\r\n").await;
     let table = table(&sink, Ok(identity.record(true)));
@@ -384,16 +385,16 @@ async fn a_message_that_requires_tls_gets_a_session_that_is_fit_for_it() {
     assert_eq!((row.kind, words(&row)), (RecordType::Delivery, ("dane", "Verified")));
     let message = sink.messages().remove(0);
     assert!(message.mail.ends_with(" REQUIRETLS"), "{}", message.mail);
-    // The first session had been opened as usual, and was left.
+    // The first connection was opened without the requirement and then closed.
     assert_eq!(sink.connections(), 2);
-    // Other messages may use the new one.
+    // Other messages may reuse the new connection.
     site.queue.submit(Message::default());
     site.queue.until_empty().await;
     assert!(!sink.messages()[1].mail.contains("REQUIRETLS"));
 }
 
 #[actix_rt::test]
-async fn what_a_sender_requires_and_cannot_be_had_goes_back() {
+async fn a_requiretls_message_bounces_if_the_requirement_cannot_be_met() {
     let identity = Identity::new();
     let proved = identity.record(true);
     let sink = identity.sink("").await;
@@ -421,7 +422,7 @@ async fn what_a_sender_requires_and_cannot_be_had_goes_back() {
 }
 
 #[actix_rt::test]
-async fn a_message_with_tls_required_no_passes_a_policy_that_holds_up_others() {
+async fn a_message_with_tls_required_no_bypasses_a_policy_that_blocks_others() {
     let identity = Identity::new();
     let sink = identity.sink("").await;
     let names = table(&sink, Ok(identity.record(false)));
@@ -433,11 +434,11 @@ async fn a_message_with_tls_required_no_passes_a_policy_that_holds_up_others() {
     assert_eq!((row.kind, row.orig.as_str()), (RecordType::Delivery, "sender@client.example"));
     assert_eq!(words(&row), ("tls-required-no", "Untrusted"));
     assert_eq!(sink.messages().len(), 1);
-    assert_eq!(site.queue.look(|state| state.outcomes().len()), 1, "the other one waits");
+    assert_eq!(site.queue.look(|state| state.outcomes().len()), 1, "the other message stays queued");
 }
 
 #[actix_rt::test]
-async fn a_message_with_tls_required_no_does_not_wait_with_others() {
+async fn a_message_with_tls_required_no_is_sent_while_its_queue_is_deferred() {
     let identity = Identity::new();
     let sink = identity.sink("").await;
     let names = table(&sink, Ok(identity.record(false)));
@@ -449,16 +450,16 @@ async fn a_message_with_tls_required_no_does_not_wait_with_others() {
         site.queue.submit(Message { require_tls, ..Message::default() });
     }
     site.queue.until(|state| (state.count(Class::Delivered) == 3).then_some(())).await;
-    assert_eq!(site.queue.look(|state| state.messages.len()), 1, "the first one waits");
+    assert_eq!(site.queue.look(|state| state.messages.len()), 1, "the first message stays queued");
 }
 
 #[actix_rt::test]
-async fn a_message_with_tls_required_no_may_be_in_other_hands_for_a_moment() {
+async fn a_message_with_tls_required_no_is_sent_after_a_brief_claim_by_another_task() {
     let identity = Identity::new();
     let sink = identity.sink("").await;
     let names = table(&sink, Ok(identity.record(false)));
     let site = Site::start(&sink, names, StsAnswer::None, "use-dane yes");
-    // As when the queue is gone through for what is too old.
+    // Claim the message, as a sweep for expired messages would.
     let first = Locator { group: GROUP, index: 1, slot: 0 };
     let taken = site.delivery.env.claims.take(first, [0]).unwrap();
     let require_tls = RequireTls::NotRequired;
@@ -471,7 +472,7 @@ async fn a_message_with_tls_required_no_may_be_in_other_hands_for_a_moment() {
 }
 
 #[actix_rt::test]
-async fn an_operator_sees_each_step_and_what_follows_from_it() {
+async fn a_probe_shows_each_step_and_the_resulting_decision() {
     let identity = Identity::new();
     let sink = identity.sink("").await;
     let names = table(&sink, Ok(identity.record(true)));
@@ -499,7 +500,7 @@ async fn an_operator_sees_each_step_and_what_follows_from_it() {
         "x.example MX: 1 (secure)",
         "mx.x.example A: 1 (secure)",
         "TLSA 3 0 0 ",
-        "MTA-STS policy 1: mode testing, *.x.example names mx.x.example",
+        "MTA-STS policy 1: mode testing, *.x.example matches mx.x.example",
         "policy dane: the certificate has to match a TLSA record",
         "<<< EHLO mta.example",
         "decision: STARTTLS",

@@ -1,4 +1,5 @@
-//! Limits on the volume of mail, on new connections, and on the hosts of one attempt.
+//! Tests for limits on data volume, on the rate of new connections, and on the hosts tried per
+//! attempt.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use super::{Site, to};
 use crate::testing::{Behaviour, Message, Sink};
 use crate::*;
 
-/// Mail for all domains goes to `sinks`, in this order.
+/// Starts delivery with all domains routed to `sinks`, in order.
 fn site(sinks: &[&Sink], rest: &str) -> Site {
     let hosts: Vec<String> =
         sinks.iter().map(|sink| format!("[127.0.0.1]:{}", sink.address.port())).collect();
@@ -30,27 +31,27 @@ async fn a_queue_delivers_no_more_bytes_than_its_rate_allows() {
         site.queue.submit(Message { body: &body, ..Message::default() });
     }
     site.queue.until_empty().await;
-    // Five intervals of a tenth of a second, but for what may be caught up.
+    // Five intervals of 100 ms, minus the slack that the rate limiter may catch up.
     let took = monotonic() - start;
     assert!(took >= Duration::from_millis(350), "{took:?}");
     assert_eq!(sink.messages().len(), 6);
 }
 
 #[actix_rt::test]
-async fn what_is_refused_counts_for_nothing_and_what_is_too_large_goes_all_the_same() {
+async fn rejected_mail_is_not_charged_and_an_oversized_message_is_still_sent() {
     let rcpt = vec![("no@", "550 5.1.1 unknown")];
     let sink = Sink::start(Behaviour { rcpt, ..Behaviour::default() }).await;
     let site = site(&[&sink], "max-data-volume-rate 100/h");
     let body = of_size(1000);
     for recipient in ["no@x.example", "no@x.example", "yes@x.example"] {
-        // Ten hours would pass before the next one if this counted.
+        // If a rejected message were charged, the next one would wait ten hours.
         site.send(Message { body: &body, ..to(&[recipient]) }).await;
     }
     assert_eq!(sink.messages().len(), 1);
 }
 
 #[actix_rt::test]
-async fn connections_of_a_queue_begin_one_after_the_other() {
+async fn the_rampup_interval_spaces_new_connections() {
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let sink =
         Sink::start(Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() }).await;
@@ -59,7 +60,7 @@ async fn connections_of_a_queue_begin_one_after_the_other() {
     for _ in 0..2 {
         site.queue.submit(Message::default());
     }
-    // The first one gets no answer, so the second one needs a connection of its own.
+    // The first message gets no reply, so the second needs its own connection.
     while sink.arrivals() < 2 {
         sink.arrived.notified().await;
     }
@@ -71,19 +72,19 @@ async fn connections_of_a_queue_begin_one_after_the_other() {
 }
 
 #[actix_rt::test]
-async fn an_attempt_tries_as_many_hosts_as_it_may_and_the_next_one_the_others() {
+async fn mx_connection_attempts_limits_the_hosts_and_the_next_attempt_tries_the_rest() {
     let greeting = "421 4.3.2 not now";
     let busy = Sink::start(Behaviour { greeting, ..Behaviour::default() }).await;
     let good = Sink::start(Behaviour::default()).await;
     let site = site(&[&busy, &good], "mx-connection-attempts 1\n retry-after 1s");
     site.send(Message::default()).await;
     assert_eq!((busy.connections(), good.connections()), (1, 1));
-    // The queue has waited in between.
+    // The queue was deferred between the two attempts.
     site.queue.look(|state| assert_eq!(state.records.len(), 1));
 }
 
 #[actix_rt::test]
-async fn a_host_to_which_there_is_no_way_has_failed_whatever_its_limits() {
+async fn an_unroutable_host_fails_even_if_it_has_connection_limits() {
     let host = "<domain x.example>\n smtp-hosts [255.255.255.255]:25\n</domain>\n";
     let site = Site::start(&format!("ip-connection-limit 255.255.255.0/24 5\n{host}"));
     site.queue.submit(Message::default());

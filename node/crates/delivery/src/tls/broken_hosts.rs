@@ -1,9 +1,9 @@
-//! Hosts whose TLS is broken: where opportunistic encryption is configured, they are spared
-//! another handshake for a while.
+//! A cache of hosts with broken TLS. Under opportunistic TLS, the handshake with these hosts is
+//! skipped for a while.
 //!
-//! A node remembers at once what it sees itself, and proposes it to the meta group in batches; what
-//! is in the cluster's state, every node knows. Who proposes what is decided by [`Memory`], which
-//! does no I/O.
+//! A node applies its own observations immediately and proposes them to the meta group in batches;
+//! once they are in the cluster state, every node uses them. `LocalHosts` decides what to propose
+//! and does no I/O.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,20 +19,20 @@ use tokio::time::timeout;
 
 use crate::context::Environment;
 
-/// Hosts that this node remembers besides those that the cluster knows.
+/// Maximum number of hosts that this node keeps in addition to those in the cluster state.
 const OWN_MAX: usize = 4096;
-/// Hosts in one proposal.
+/// Maximum number of hosts in one proposal.
 const BATCH: usize = 64;
-/// Between two proposals: a batch gathers meanwhile.
+/// Interval between proposals, during which the next batch accumulates.
 const BETWEEN: Duration = Duration::from_secs(1);
-/// A proposal that takes longer is made again.
+/// A proposal that takes longer than this is retried.
 const STEP: Duration = Duration::from_secs(10);
-/// After one that failed: there is no quorum, and nothing to gain by haste.
+/// Delay after a failed proposal. There is probably no quorum, so retrying sooner would not help.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
-/// Characters of a reason or name that are kept.
+/// Maximum length of a stored reason or host name, in characters.
 const TEXT_MAX: usize = 200;
 
-/// A host, and whether its certificate had to verify.
+/// The host's address, and whether certificate verification was required.
 type Key = (SocketAddr, bool);
 
 fn key(host: &BrokenHost) -> Key {
@@ -43,13 +43,13 @@ fn shortened(text: &str) -> String {
     text.chars().take(TEXT_MAX).collect()
 }
 
-/// What this node has seen itself and the cluster does not show yet.
+/// TLS failures that this node has observed and that are not yet in the cluster state.
 #[derive(Debug, Default)]
 struct Memory {
     own: BTreeMap<Key, Own>,
-    /// Settings have changed since: what is older is no reason any more not to try.
+    /// The time of the last configuration reload. Older failures are ignored.
     ignored_before: Timestamp,
-    /// Hosts that took nothing in clear then: what is as old is no reason either.
+    /// When each of these hosts last refused plaintext. Its failures up to that time are ignored.
     insisting: BTreeMap<SocketAddr, Timestamp>,
 }
 
@@ -60,9 +60,9 @@ struct Own {
 }
 
 impl Memory {
-    /// Gives whether there is something new to propose.
+    /// Adds a host. Returns true if it is new and needs to be proposed.
     fn remember(&mut self, host: BrokenHost, cluster: &Cluster, now: Timestamp) -> bool {
-        // One name per address is enough: others would take its place again and again.
+        // Keep one name per address; otherwise several names would keep replacing each other.
         if host.until <= now || self.known(cluster, key(&host), None, now).is_some() {
             return false;
         }
@@ -76,8 +76,8 @@ impl Memory {
         true
     }
 
-    /// What is remembered, of this name if it matters: a certificate that did not verify for one name
-    /// may verify for another that has the same address.
+    /// Looks up an unexpired entry. If verification was required, `name` must match too: a
+    /// certificate that failed for one name may be valid for another name at the same address.
     fn known<'a>(
         &'a self,
         cluster: &'a Cluster,
@@ -96,7 +96,7 @@ impl Memory {
         own.or_else(|| cluster.broken_tls.get(&key).filter(counts))
     }
 
-    /// The host takes nothing in clear, so that to spare it handshakes would gain nothing.
+    /// Records that the host refuses plaintext, so that skipping the handshake would be pointless.
     fn insists(&mut self, host: SocketAddr, now: Timestamp) {
         self.own.retain(|(own, _), _| *own != host);
         if self.insisting.len() >= OWN_MAX {
@@ -105,7 +105,7 @@ impl Memory {
         self.insisting.insert(host, now);
     }
 
-    /// The next hosts to propose; they count as proposed.
+    /// Returns the next batch of hosts to propose and marks them as proposed.
     fn batch(&mut self, now: Timestamp) -> Vec<BrokenHost> {
         self.own.retain(|_, own| own.host.until > now);
         let waiting = self.own.values_mut().filter(|own| !own.proposed).take(BATCH);
@@ -117,7 +117,7 @@ impl Memory {
             .collect()
     }
 
-    /// The proposal was lost: its hosts wait again.
+    /// Marks the hosts of a failed proposal to be proposed again.
     fn lost(&mut self, batch: &[BrokenHost]) {
         for host in batch {
             if let Some(own) = self.own.get_mut(&key(host)) {
@@ -126,7 +126,8 @@ impl Memory {
         }
     }
 
-    /// Drops what the cluster shows: from then on it is the cluster's to keep and to forget.
+    /// Drops local entries that have appeared in the cluster state, which is authoritative from
+    /// then on.
     fn shown(&mut self, cluster: &Cluster) {
         self.own.retain(|key, own| {
             cluster.broken_tls.get(key).is_none_or(|known| known.at < own.host.at)
@@ -140,13 +141,13 @@ impl Memory {
     }
 }
 
-/// The memory of this node, and what the cluster knows.
+/// Hosts with broken TLS, from this node's own observations and from the cluster state.
 pub(crate) struct BrokenHosts {
     memory: Mutex<Memory>,
-    /// None where nothing is shared.
+    /// Unset if the list is not shared with a cluster.
     meta: OnceLock<Arc<dyn Meta>>,
     news: Notify,
-    /// Held while a batch is under way.
+    /// Held while a proposal is in flight.
     proposing: tokio::sync::Mutex<()>,
 }
 
@@ -166,7 +167,8 @@ impl BrokenHosts {
         self.meta.get().map(|meta| Arc::clone(&meta.cluster().borrow())).unwrap_or_default()
     }
 
-    /// Remembers a host by address and by whether its certificate had to verify, for `memory`.
+    /// Lists a host as broken for the duration `memory`, keyed by its address and by whether
+    /// verification was required.
     pub(crate) fn remember(
         &self,
         host: SocketAddr,
@@ -183,12 +185,12 @@ impl BrokenHosts {
         }
     }
 
-    /// The host takes nothing in clear: its TLS is tried again with the next connection.
+    /// Records that the host refuses plaintext, so that the next connection tries TLS again.
     pub(crate) fn insists(&self, host: SocketAddr) {
         self.memory.lock().insists(host, Timestamp::now());
     }
 
-    /// Is it to be spared a handshake? Says when its TLS failed, and how.
+    /// If the handshake with this host should be skipped, returns how and when its TLS failed.
     pub(crate) fn reason(&self, host: SocketAddr, verifies: bool, name: &str) -> Option<String> {
         let (cluster, memory) = (self.cluster(), self.memory.lock());
         let name = shortened(name);
@@ -196,14 +198,14 @@ impl BrokenHosts {
         Some(format!("{} at {}", known.reason, known.at))
     }
 
-    /// Settings have changed: here, everything may work again.
+    /// Makes this node ignore all earlier failures, because new settings may have fixed them.
     pub(crate) fn clear(&self) {
         let mut memory = self.memory.lock();
         memory.own.clear();
         memory.ignored_before = Timestamp::now();
     }
 
-    /// What this node alone knows.
+    /// The entries that are not yet in the cluster state.
     pub(crate) fn own(&self) -> Vec<BrokenHost> {
         let (now, cluster) = (Timestamp::now(), self.cluster());
         let mut memory = self.memory.lock();
@@ -212,19 +214,21 @@ impl BrokenHosts {
         own.filter(|host| host.until > now).collect()
     }
 
-    /// Forgets what this node alone knows of a name or address, `*` for all; gives how many. What
-    /// is being proposed is in the cluster's state when this resolves, or will be proposed no more.
+    /// Removes the local entries for a host name or address (`*` for all) and returns how many
+    /// there were. When this resolves, any proposal that was in flight has either reached the
+    /// cluster state or will not be retried.
     pub(crate) async fn forget(&self, word: &str) -> u64 {
         let _none_under_way = self.proposing.lock().await;
         let cluster = self.cluster();
         let mut memory = self.memory.lock();
-        // What all know is counted once, by the cluster.
+        // Entries that are already in the cluster state are counted by the cluster, so drop them
+        // first.
         memory.shown(&cluster);
         memory.forget(word)
     }
 }
 
-/// Proposes what this node sees, until it stops.
+/// Proposes this node's observations to the meta group until the node stops.
 pub(crate) async fn share(env: Arc<Environment>, meta: Arc<dyn Meta>) {
     let hosts = &env.broken_tls;
     let mut cluster = meta.cluster();
@@ -254,7 +258,8 @@ pub(crate) async fn share(env: Arc<Environment>, meta: Arc<dyn Meta>) {
     }
 }
 
-/// Proposes one batch; gives whether it is in the cluster's state, and nothing if there is none.
+/// Proposes one batch and returns whether it was committed, or `None` if there was nothing to
+/// propose.
 async fn propose(hosts: &BrokenHosts, meta: &dyn Meta) -> Option<bool> {
     let _under_way = hosts.proposing.lock().await;
     let batch = hosts.memory.lock().batch(Timestamp::now());

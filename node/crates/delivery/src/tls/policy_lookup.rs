@@ -1,5 +1,5 @@
-//! What is known of a host before it is connected to, as far as encryption is concerned: its TLSA
-//! records, its domain's MTA-STS policy, and what is remembered of it.
+//! TLS policy lookup: collects a host's TLSA records, its domain's MTA-STS policy and any
+//! remembered TLS failure before a connection is opened.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,41 +16,42 @@ use convoy_tls::tlsrpt_event::{Outcome, PolicyUsed, TlsEvent};
 
 use crate::context::Environment;
 
-/// Everything that bears on the encryption of one host.
+/// Everything that determines how connections to one host are encrypted.
 pub(crate) struct Assessment {
     pub(crate) situation: Situation,
-    /// None when DNSSEC was not asked.
+    /// The result of the DANE lookup, or `None` if no DNSSEC lookup was made.
     pub(crate) dane: Option<Found>,
-    /// When TLS with the host failed, and how, if that is remembered.
+    /// How and when TLS with the host failed, if it is listed as having broken TLS.
     pub(crate) broken: Option<String>,
     sts: StsAnswer,
 }
 
-/// For whom hosts are looked at.
+/// The parameters of a TLS policy lookup.
 #[derive(Clone, Copy)]
 pub(crate) struct Asker<'a> {
     pub(crate) env: &'a Environment,
     pub(crate) settings: &'a DomainSettings,
     pub(crate) use_dane: bool,
     pub(crate) use_mta_sts: bool,
-    /// What the sender of the message asks for.
+    /// The TLS requirement of the message's sender (RFC 8689).
     pub(crate) require: RequireTls,
-    /// The queue has waited for its first back-off.
+    /// Whether the queue has already waited out its first retry interval.
     pub(crate) waited: bool,
 }
 
 impl<'a> Asker<'a> {
-    /// The resolver for a route: one that validates where that matters.
+    /// The resolver to use for routing: the DNSSEC-validating one if the policy needs it.
     pub(crate) fn resolver(&self) -> &'a dyn Resolve {
         if self.asks_dnssec() { self.env.validator.as_ref() } else { self.env.resolver.as_ref() }
     }
 
-    /// What is known without asking anybody.
+    /// The policy inputs that are known without any DNS or HTTPS lookup.
     pub(crate) fn situation(&self) -> Situation {
         Situation { require: self.require, waited: self.waited, ..Situation::of(self.settings) }
     }
 
-    /// A sender who requires TLS wants to know where the mail goes, too (RFC 8689 4.2.1).
+    /// Whether DNSSEC is needed: for DANE, or for REQUIRETLS, which also demands an authenticated
+    /// MX lookup (RFC 8689 4.2.1).
     pub(crate) fn asks_dnssec(&self) -> bool {
         let wanted = self.use_dane || self.require == RequireTls::Required;
         wanted && self.situation().heeds_domain()
@@ -64,7 +65,7 @@ impl<'a> Asker<'a> {
         }
     }
 
-    /// Does the recipient's MTA-STS policy matter?
+    /// Whether the recipient domain's MTA-STS policy applies.
     pub(crate) fn asks_sts(&self) -> bool {
         self.use_mta_sts && self.situation().heeds_domain()
     }
@@ -92,7 +93,8 @@ impl Assessment {
         Self { situation, dane, broken, sts }
     }
 
-    /// What MTA-STS says, in a line; none when nobody asked or the domain has no policy.
+    /// A one-line summary of the MTA-STS policy, or `None` if it was not looked up or the domain
+    /// has none.
     pub(crate) fn sts_line(&self, host: &str) -> Option<String> {
         match &self.sts {
             StsAnswer::None => None,
@@ -101,27 +103,28 @@ impl Assessment {
             }
             StsAnswer::Policy(policy) => {
                 let named = match (policy.mode, policy.covering(host)) {
-                    (Mode::None, _) => "it asks for nothing".to_owned(),
-                    (_, Some(pattern)) => format!("{pattern} names {host}"),
-                    (_, None) => format!("it does not name {host}"),
+                    (Mode::None, _) => "no requirements".to_owned(),
+                    (_, Some(pattern)) => format!("{pattern} matches {host}"),
+                    (_, None) => format!("no mx pattern matches {host}"),
                 };
                 Some(format!("MTA-STS policy {}: mode {}, {named}", policy.id, policy.mode))
             }
         }
     }
 
-    /// What the server's certificate has to prove.
+    /// How the server's certificate must be verified.
     pub(crate) fn check(&self) -> Check {
         let records = self.dane.as_ref().and_then(|found| found.check.clone());
         match (self.situation.rule().demand, records) {
             (Demand::Tlsa, Some(records)) => Check::Tlsa(Arc::new(records)),
-            // Without a record to match, the decision will not take anything for a match.
+            // Without a usable TLSA record, the policy decision treats no certificate as a match.
             (Demand::Tlsa, None) | (Demand::Pkix, _) => Check::Pkix,
             (Demand::Nothing, _) => Check::Record,
         }
     }
 
-    /// The name to ask the server for: that under which its records are (RFC 7672 3.2.1).
+    /// The SNI name to send: the TLSA base domain if DANE applies, otherwise the host name (RFC
+    /// 7672 3.2.1).
     pub(crate) fn server_name<'a>(&'a self, candidate: &'a Candidate) -> &'a str {
         match &self.dane {
             Some(found) if found.state == Dane::Usable => &found.base,
@@ -129,13 +132,13 @@ impl Assessment {
         }
     }
 
-    /// The reason of a decision, with what is known besides.
+    /// Explains why plaintext is used, including the remembered TLS failure if that is the reason.
     pub(crate) fn clear(&self, clear: Clear) -> String {
         let broken = self.broken.as_ref().filter(|_| clear == Clear::Remembered);
         broken.map_or_else(|| clear.to_string(), |why| format!("{clear}: {why}"))
     }
 
-    /// What is reported of a connection; none when nothing is.
+    /// The TLS-RPT event for a connection, or `None` if there is nothing to report.
     pub(crate) fn event(
         &self,
         candidate: &Candidate,
@@ -147,7 +150,8 @@ impl Assessment {
         let outcome = match told {
             Told::Nothing => return None,
             Told::Success => Outcome::Success,
-            // A policy that cannot be had is no fault of the connection.
+            // If the MTA-STS policy could not be fetched, report the fetch error and not the
+            // connection's detail.
             Told::Failure(result) => {
                 let detail = match &self.sts {
                     StsAnswer::FetchFailed { result: of, detail } if *of == result => detail,

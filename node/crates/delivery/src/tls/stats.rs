@@ -1,6 +1,7 @@
-//! What happened with TLS lately, per domain and in total.
+//! Outbound TLS statistics, per domain and in total.
 //!
-//! A session's opening collects what it sees in [`Observed`] and tells it here once, at its end.
+//! While a session is being opened, its TLS events are collected in `TlsObservation` and then
+//! counted once at the end.
 
 mod window;
 
@@ -12,11 +13,11 @@ use parking_lot::Mutex;
 
 use self::window::Window;
 
-/// Failures of one attempt at a host that are counted: it takes two connections, and one for each
-/// that was cut.
+/// Maximum number of failures counted per attempt at a host. An attempt uses up to two connections,
+/// plus one for each broken tunnel.
 const FAILURES_MAX: usize = 8;
 
-/// What one attempt at a host has shown of TLS.
+/// The TLS events of one attempt at a host.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observed {
     encrypted: Option<Encrypted>,
@@ -34,12 +35,13 @@ struct Encrypted {
 }
 
 impl Observed {
-    /// A connection begins: one before it was cut, or is followed by this one in clear.
+    /// Starts a new connection, discarding the handshake of a previous one that broke or fell back
+    /// to plaintext.
     pub(crate) fn connecting(&mut self) {
         self.encrypted = None;
     }
 
-    /// A handshake succeeded.
+    /// Records a successful handshake.
     pub(crate) fn encrypted(&mut self, established: &Established) {
         self.encrypted = Some(Encrypted {
             protocol: established.info.protocol.clone(),
@@ -50,19 +52,19 @@ impl Observed {
         });
     }
 
-    /// TLS failed in this way; `why` says more.
+    /// Records a TLS failure of the given kind, with details in `why`.
     pub(crate) fn failed(&mut self, kind: &'static str, why: &str) {
         if self.failures.len() < FAILURES_MAX {
             self.failures.push((kind, why.to_owned()));
         }
     }
 
-    /// If a session comes of it, it will be in clear for this reason.
+    /// Records the reason why the session, if it is opened, uses plaintext.
     pub(crate) const fn in_clear(&mut self, reason: &'static str) {
         self.clear = reason;
     }
 
-    /// The policy was asked; `why` says more about a failure.
+    /// Records a TLS policy decision. `why` gives details of a failure.
     pub(crate) fn decided(&mut self, event: Event, step: Step, why: &str) {
         let left = matches!(step, Step::Leave(_));
         match event {
@@ -70,7 +72,7 @@ impl Observed {
             Event::Offered | Event::NotOffered => {}
             Event::Refused => self.failed("STARTTLS refused", why),
             Event::HandshakeFailed => {
-                // It may have seemed to be done.
+                // The handshake may have seemed to succeed earlier.
                 self.encrypted = None;
                 self.failed("handshake failed", why);
             }
@@ -83,7 +85,7 @@ impl Observed {
         }
     }
 
-    /// What is to be counted, for a session that was opened or not.
+    /// The counts for this attempt. `is_open` says whether a session was opened.
     fn tally(&self, is_open: bool, now: Timestamp) -> TlsTally {
         let mut tally = TlsTally::default();
         for (kind, reason) in &self.failures {
@@ -95,7 +97,7 @@ impl Observed {
                 tally.resumed = u64::from(encrypted.resumed);
                 tally.protocols.add(&encrypted.protocol, 1);
                 tally.ciphers.add(&encrypted.cipher, 1);
-                // A resumed session of TLS 1.2 exchanges no keys.
+                // A resumed TLS 1.2 session has no key exchange.
                 let group = if encrypted.group.is_empty() { "none" } else { encrypted.group };
                 tally.groups.add(group, 1);
                 tally.verdicts.add(&encrypted.verdict, 1);
@@ -110,25 +112,25 @@ impl Observed {
     }
 }
 
-/// The counts of this node.
+/// The outbound TLS statistics of this node.
 #[derive(Default)]
 pub(crate) struct TlsLog {
     window: Mutex<Window>,
 }
 
 impl TlsLog {
-    /// An attempt at a host of `domain` has ended, with a session or without.
+    /// Counts a finished attempt at a host of `domain`, whether or not it opened a session.
     pub(crate) fn opened(&self, domain: &str, observed: &Observed, is_open: bool) {
         let tally = observed.tally(is_open, Timestamp::now());
         self.window.lock().add(monotonic(), domain, &tally);
     }
 
-    /// What happened in the last hour.
+    /// The statistics for the last hour.
     pub(crate) fn lately(&self) -> TlsLately {
         self.window.lock().lately(monotonic())
     }
 
-    /// What happened since the start.
+    /// The statistics since startup.
     pub(crate) fn since_start(&self) -> TlsTally {
         self.window.lock().since_start().clone()
     }
@@ -162,7 +164,8 @@ mod tests {
     const LEFT: Step =
         Step::Leave(Leave { bounces: false, status: Status(4, 7, 5), reason: "", held: "" });
 
-    /// `encrypted resumed clear failed`, why in clear, and kinds of failures.
+    /// Formats the counts `encrypted resumed clear failed`, then the plaintext reasons and the
+    /// failure kinds.
     fn line(tally: &TlsTally) -> String {
         let names: Vec<_> = tally.clear_reasons.iter().map(|(name, _)| name).collect();
         let kinds: Vec<_> = tally.failures.iter().map(|(kind, _)| kind.as_str()).collect();
@@ -171,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn every_end_of_an_opening_is_counted_once() {
+    fn every_connection_attempt_is_counted_once() {
         let check = |events: &[(Event, Step)], is_open: bool, expected: &str| {
             let mut observed = Observed::default();
             for (event, step) in events {
@@ -193,16 +196,16 @@ mod tests {
         check(&failed, false, "0001  handshake failed");
         let deferred = [start, (Event::Unverified(Cause::Expired), LEFT)];
         check(&deferred, false, "0001  certificate not verified");
-        // A host that was not even reached says nothing of TLS.
+        // An unreachable host is not counted in the TLS statistics.
         check(&[], false, "0000  ");
     }
 
     #[test]
-    fn a_session_tells_what_was_negotiated() {
+    fn negotiated_tls_parameters_are_counted() {
         let mut observed = Observed::default();
         observed.decided(Event::Offered, Step::StartTls, "");
         observed.encrypted(&established(false));
-        // It counts as encrypted whatever became of it afterwards.
+        // The handshake counts as encrypted even if the session fails afterwards.
         for is_open in [true, false] {
             let tally = observed.tally(is_open, Timestamp(1));
             assert_eq!(line(&tally), "1000  ");

@@ -20,7 +20,7 @@ fn text(mib: u64) -> Option<Bytes> {
 }
 
 #[test]
-fn a_domain_has_half_of_the_room_until_the_last_piece_is_gone() {
+fn a_domain_gets_half_of_the_budget_and_holds_it_until_the_last_slice_is_dropped() {
     let bodies = Bodies::new(4 * MIB);
     let first = bodies.at_once(at(1), "a", text(2)).unwrap();
     assert!(bodies.at_once(at(2), "a", text(1)).is_none());
@@ -33,7 +33,7 @@ fn a_domain_has_half_of_the_room_until_the_last_piece_is_gone() {
 }
 
 #[test]
-fn sessions_have_the_same_bytes_of_a_message() {
+fn sessions_share_one_buffer_per_message() {
     let bodies = Bodies::new(2 * MIB);
     let first = bodies.at_once(at(1), "a", text(1)).unwrap();
     let second = bodies.at_once(at(1), "b", None).unwrap();
@@ -44,7 +44,7 @@ fn sessions_have_the_same_bytes_of_a_message() {
 }
 
 #[test]
-fn room_goes_to_who_asked_first_however_long_the_message() {
+fn memory_is_granted_in_fifo_order_even_to_an_oversized_message() {
     let bodies = Bodies::new(4 * MIB);
     let first = bodies.at_once(at(1), "a", text(1)).unwrap();
     let mut long = pin!(bodies.in_turn(at(2), "a", 9 * MIB, async || text(9)));
@@ -55,7 +55,7 @@ fn room_goes_to_who_asked_first_however_long_the_message() {
 }
 
 #[test]
-fn a_message_that_is_gone_leaves_nothing() {
+fn missing_messages_do_not_leak_cache_entries() {
     let bodies = Bodies::new(2 * MIB);
     for index in 0..1000 {
         let read = bodies.in_turn(at(index), "a", MIB, async || None);
@@ -64,7 +64,7 @@ fn a_message_that_is_gone_leaves_nothing() {
     assert!(bodies.messages.0.lock().len() < 10);
 }
 
-/// With room for one long message of a domain.
+/// Starts delivery with a memory budget that fits one large message per domain.
 fn site(sink: &Sink, rest: &str) -> Site {
     let port = sink.address.port();
     let domain = format!("<domain *>\n smtp-hosts [127.0.0.1]:{port}\n{rest}\n</domain>\n");
@@ -77,7 +77,7 @@ async fn until(is_so: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), looks).await.expect("it comes to be so");
+    tokio::time::timeout(Duration::from_secs(20), looks).await.expect("the condition should hold within the timeout");
 }
 
 fn long() -> String {
@@ -85,7 +85,7 @@ fn long() -> String {
 }
 
 #[actix_rt::test]
-async fn long_messages_of_a_slow_receiver_wait_while_other_mail_goes() {
+async fn large_messages_for_a_slow_receiver_do_not_block_other_mail() {
     let gate = Arc::new(Semaphore::new(0));
     let behaviour = Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() };
     let (sink, long) = (Sink::start(behaviour).await, long());
@@ -95,7 +95,7 @@ async fn long_messages_of_a_slow_receiver_wait_while_other_mail_goes() {
     }
     site.queue.submit(to(&["short@slow.example"]));
     site.queue.submit(Message { body: &long, ..to(&["long@other.example"]) });
-    // Every message has a session that has looked at it, so all that may go are on their way.
+    // Once a session has loaded each envelope, every message that fits the budget is in flight.
     until(|| sink.arrivals() >= 3 && *site.queue.loads.lock() >= 5).await;
     assert_eq!(*site.queue.bodies_read.lock(), 2);
     gate.add_permits(5);
@@ -105,7 +105,7 @@ async fn long_messages_of_a_slow_receiver_wait_while_other_mail_goes() {
 }
 
 #[actix_rt::test]
-async fn a_session_does_not_wait_for_room_that_it_holds_itself() {
+async fn a_session_does_not_deadlock_on_memory_that_it_holds() {
     let (sink, long) = (Sink::start(Behaviour::default()).await, long());
     let site = site(&sink, "max-smtp-out 1");
     for _ in 0..5 {
@@ -117,7 +117,7 @@ async fn a_session_does_not_wait_for_room_that_it_holds_itself() {
 }
 
 #[actix_rt::test]
-async fn a_message_that_has_waited_for_room_heeds_a_pause() {
+async fn a_queue_paused_while_a_message_waits_for_memory_does_not_send_it() {
     let site = Site::start("max-bytes-in-delivery 2k\n<domain *>\n type discard\n</domain>\n");
     let all_room = site.delivery.env.bodies.at_once(at(99), "x.example", text(1)).unwrap();
     site.queue.submit(Message { body: &long(), ..to(&["a@x.example"]) });
@@ -125,7 +125,7 @@ async fn a_message_that_has_waited_for_room_heeds_a_pause() {
     let paused_queues = vec!["x.example/*".to_owned()];
     site.queue.switches.send_replace(Switches { paused_queues, ..Switches::default() });
     drop(all_room);
-    // Its session has had the room, and has done with it.
+    // Wait until the message's session has acquired the memory and released it again.
     let has_room = || site.delivery.env.bodies.at_once(at(99), "x.example", text(1)).is_some();
     until(has_room).await;
     site.queue.look(|state| assert_eq!(state.messages.len(), 1));

@@ -1,5 +1,5 @@
-//! Who signs a message: the identity that the settings or the message itself name, and the key that
-//! fits it.
+//! DKIM key selection: determines the signing identity from the settings or the message, and finds
+//! a matching key.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use convoy_tls::cert::key::mail_key_in;
 
 use super::{Letter, Unsigned};
 
-/// Who signs.
+/// The key, selector and identity chosen for one signature.
 #[derive(Debug)]
 pub(super) struct Choice {
     pub(super) key: Arc<Key>,
@@ -23,21 +23,22 @@ pub(super) struct Choice {
     pub(super) query_method: Option<String>,
 }
 
-/// On whose behalf: a local part, which may be empty, and a domain.
+/// The identity on whose behalf a message is signed: a local part, which may be empty, and a
+/// domain.
 #[derive(Clone, Debug)]
 struct Who {
     local: String,
     domain: String,
-    /// A key of a domain above does not sign.
+    /// If true, the key of a parent domain may not be used.
     is_strict: bool,
 }
 
-/// Chooses for the signatures of one message.
+/// Selects the keys for the signatures of one message.
 pub(super) struct Chooser<'a> {
     letter: &'a Letter<'a>,
     headers: &'a Headers<'a>,
     author: Option<Address>,
-    /// The key of the signature before.
+    /// The key used for the previous signature.
     taken: Option<Arc<Key>>,
 }
 
@@ -46,7 +47,8 @@ impl<'a> Chooser<'a> {
         Self { letter, headers, author: dkim::author(headers), taken: None }
     }
 
-    /// What the message wishes is about its first signature; the second one is the operator's.
+    /// Selects the key for one signature. Per-message DKIM options apply only to the first
+    /// signature; the second follows the configuration alone.
     pub(super) fn choose(
         &mut self,
         settings: &SignatureSettings,
@@ -86,7 +88,8 @@ impl<'a> Chooser<'a> {
         }
     }
 
-    /// The first key that fits; of a second signature, one that says something new.
+    /// The first matching key. If the previous signature already used it, a matching key with
+    /// another algorithm is preferred.
     fn fitting(&self, wishes: &DkimWishes, who: Option<&Who>) -> Result<Choice, Unsigned> {
         let domain = wishes.domain.as_ref().map(|domain| domain.to_ascii_lowercase());
         let domain = domain.or_else(|| who.map(|who| who.domain.clone()));
@@ -114,7 +117,7 @@ impl<'a> Chooser<'a> {
     }
 }
 
-/// The key that the message brings along.
+/// Uses the private key supplied with the message.
 fn own_key(key: &KeyText, wishes: &DkimWishes, who: Option<&Who>) -> Result<Choice, Unsigned> {
     let KeyText(text) = key;
     let key = mail_key_in(text.as_bytes(), None);
@@ -126,13 +129,15 @@ fn own_key(key: &KeyText, wishes: &DkimWishes, who: Option<&Who>) -> Result<Choi
     Ok(choice(Arc::new(key), selector, domain, who))
 }
 
-/// Names that a message gives stand in its signature: they can be nothing else.
+/// Whether `text` is a plausible domain or selector. Names from the message are copied into the
+/// signature, so they must not contain other syntax.
 fn is_name(text: &str) -> bool {
     let letter = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     !text.is_empty() && text.len() <= 253 && text.bytes().all(letter)
 }
 
-/// An identity must belong to the domain that signs (RFC 6376 3.5).
+/// Builds the selection, omitting the identity unless it is within the signing domain (RFC 6376
+/// 3.5).
 fn choice(key: Arc<Key>, selector: String, domain: String, who: Option<&Who>) -> Choice {
     let belongs = |who: &&Who| {
         let above = who.domain.strip_suffix(domain.as_str());
@@ -148,7 +153,7 @@ impl Who {
         Self { local, domain, is_strict: false }
     }
 
-    /// `local@domain`, `@domain` or `domain`.
+    /// Parses an identity of the form `local@domain`, `@domain` or `domain`.
     fn parse(text: &str) -> Self {
         let (local, domain) = text.rsplit_once('@').unwrap_or(("", text));
         let (local, domain) = (local.to_owned(), domain.to_ascii_lowercase());

@@ -1,17 +1,17 @@
-//! Hashes of bodies that were signed lately.
+//! A bounded cache of recently computed DKIM body hashes.
 
 use std::collections::HashMap;
 
 use convoy_base::id::Locator;
 use convoy_mailauth::dkim::{BodyHash, Canon};
 
-/// Hashes in each half.
+/// Maximum number of hashes in each generation.
 const HALF: usize = 8_192;
 
-/// A message, and the form in which its body was read.
+/// A message and the canonicalization with which its body was hashed.
 type Key = (Locator, Canon);
 
-/// Two halves of hashes: when the newer one is full, it takes the place of the older one.
+/// A two-generation cache: when the newer generation is full, it replaces the older one.
 #[derive(Debug, Default)]
 pub(super) struct Hashes {
     newer: HashMap<Key, BodyHash>,
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_latest_are_kept_and_their_number_is_bounded() {
+    fn recent_hashes_are_kept_and_the_cache_is_bounded() {
         let mut hashes = Hashes::default();
         let key = |index| (Locator { group: GroupId(2), index, slot: 0 }, Canon::Relaxed);
         let hash = |length_bytes| BodyHash { hash: [0; 32], length_bytes };

@@ -7,16 +7,16 @@ use convoy_tlsrpt::{Report, mail};
 use super::*;
 use crate::testing::{GROUP, Message};
 
-/// A configuration with a key for `mta.example` and these lines for all domains.
+/// A configuration with a new key for `mta.example`, and with `lines` applied to all domains.
 fn config(directory: &Path, lines: &str) -> Config {
     let path = directory.join("key.pem").display().to_string();
     let mut openssl = std::process::Command::new("openssl");
     let made = openssl.args(["genrsa", "-out", &path, "2048"]).output();
-    assert!(made.expect("this test needs the program openssl").status.success());
+    assert!(made.expect("this test needs the openssl command").status.success());
     with_key(&path, lines)
 }
 
-/// The same with a key that is there.
+/// A configuration with the existing key at `path`, and with `lines` applied to all domains.
 fn with_key(path: &str, lines: &str) -> Config {
     let text = format!("domain-key s1,mta.example,{path}\n<domain *>\n{lines}</domain>\n");
     let mut config = Config::from_text(&text).unwrap();
@@ -26,12 +26,12 @@ fn with_key(path: &str, lines: &str) -> Config {
     config
 }
 
-/// Signs a message that stands at `index`.
+/// Signs a message stored at log position `index`.
 async fn sign(signer: &Signer, config: &Config, index: u64, text: &[u8], at: u64) -> Signatures {
     sign_sent(signer, config, index, (text, None), at).await
 }
 
-/// The same for one that is sent with another header section.
+/// Signs a message that is sent with a rewritten header section.
 async fn sign_sent(
     signer: &Signer,
     config: &Config,
@@ -60,13 +60,14 @@ fn tag(fields: &str, name: &str) -> Option<String> {
 }
 
 #[tokio::test]
-async fn each_attempt_signs_anew_and_reads_the_body_once() {
+async fn each_attempt_is_signed_again_but_the_body_is_hashed_once() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path(), "dkim-sign yes\ndkim-add-timestamp yes\n");
     let signer = Signer::default();
     let text = b"From: a@mta.example\r\n\r\nhello\r\n";
     let first = sign(&signer, &config, 1, text, 5_000).await.fields;
-    // Nobody changes a stored body: that this one is not read again shows by its hash.
+    // Stored bodies never change. Pass a different one here: an unchanged hash proves that the
+    // cache was used.
     let other = b"From: a@mta.example\r\n\r\nolleh\r\n";
     let second = sign(&signer, &config, 1, other, 9_000).await.fields;
     let third = sign(&signer, &config, 2, other, 9_000).await.fields;
@@ -78,7 +79,7 @@ async fn each_attempt_signs_anew_and_reads_the_body_once() {
 }
 
 #[tokio::test]
-async fn what_is_signed_is_what_is_sent() {
+async fn the_signature_covers_the_rewritten_headers() {
     let directory = tempfile::tempdir().unwrap();
     let always = config(directory.path(), "dkim-sign yes\n");
     let key = directory.path().join("key.pem").display().to_string();
@@ -99,7 +100,7 @@ async fn what_is_signed_is_what_is_sent() {
 }
 
 #[tokio::test]
-async fn what_is_not_signed_is_counted_and_told() {
+async fn missing_signatures_are_counted_and_reported() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path(), "dkim-sign yes\n");
     let signer = Signer::default();
@@ -117,7 +118,7 @@ async fn what_is_not_signed_is_counted_and_told() {
 }
 
 #[tokio::test]
-async fn a_strict_author_has_a_key_of_its_very_domain() {
+async fn strict_from_requires_a_key_for_the_exact_from_domain() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path(), "dkim-sign yes\ndkim-identity strict-from\n");
     let signer = Signer::default();
@@ -133,7 +134,7 @@ async fn a_strict_author_has_a_key_of_its_very_domain() {
 }
 
 #[tokio::test]
-async fn tls_reports_are_signed_wholly_even_where_nothing_else_is() {
+async fn tls_reports_are_always_signed_without_a_body_limit() {
     let report = Report { id: "1@mta.example".to_owned(), ..Report::default() };
     let text = mail::compose(&mail::Letter {
         report: &report,

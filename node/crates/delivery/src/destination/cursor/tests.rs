@@ -46,7 +46,7 @@ fn recipients(batches: &[Batch]) -> usize {
 }
 
 #[test]
-fn recipients_of_a_message_go_together_and_once() {
+fn recipients_of_a_message_are_batched_together_and_handed_out_once() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     rows.add(5, 1, 3);
     rows.add(5, 2, 1);
@@ -62,7 +62,7 @@ fn recipients_of_a_message_go_together_and_once() {
 }
 
 #[test]
-fn batches_are_cut_to_the_limit_of_a_transaction() {
+fn batches_are_split_at_the_recipient_limit_of_a_transaction() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     rows.add(5, 1, 5);
     feed.note(GROUP, Timestamp(5));
@@ -72,7 +72,7 @@ fn batches_are_cut_to_the_limit_of_a_transaction() {
 }
 
 #[test]
-fn a_message_is_not_cut_where_a_page_ends() {
+fn a_message_is_not_split_at_a_page_boundary() {
     let check = |messages: &[u16], batch_max, expected: &[usize]| {
         let (mut rows, mut feed) = (Rows::default(), feed());
         for (index, recipients) in (0..).zip(messages) {
@@ -98,7 +98,7 @@ fn a_message_is_not_cut_where_a_page_ends() {
 }
 
 #[test]
-fn a_long_queue_of_one_instant_is_read_to_its_end() {
+fn a_long_queue_with_a_single_due_time_is_read_to_its_end() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     for index in 0..1000 {
         rows.add(5, index, 1);
@@ -117,7 +117,7 @@ fn a_long_queue_of_one_instant_is_read_to_its_end() {
 }
 
 #[test]
-fn what_is_in_work_does_not_hide_what_is_not() {
+fn rows_in_flight_do_not_hide_later_rows() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     for index in 0..500 {
         rows.add(5, index, 1);
@@ -132,7 +132,7 @@ fn what_is_in_work_does_not_hide_what_is_not() {
 }
 
 #[test]
-fn what_is_set_aside_comes_back_after_a_rewind() {
+fn paused_recipients_are_read_again_after_a_rewind() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     rows.add(5, 1, 1);
     rows.add(5, 2, 1);
@@ -149,7 +149,7 @@ fn what_is_set_aside_comes_back_after_a_rewind() {
 }
 
 #[test]
-fn what_is_due_at_the_same_time_as_a_large_job_that_is_set_aside_is_found() {
+fn mail_due_at_the_same_time_as_a_large_paused_job_is_found() {
     const PAUSED: u64 = 9000;
     const LAST: u64 = PAUSED + 299;
     let (mut rows, mut feed) = (Rows::default(), feed());
@@ -169,7 +169,7 @@ fn what_is_due_at_the_same_time_as_a_large_job_that_is_set_aside_is_found() {
             if message.index < PAUSED {
                 feed.set_aside(GROUP, batch.due, &[(message, 0)]);
             } else if given_back < 50 && message.index % 2 == 0 {
-                // Its connection has ended before it began.
+                // Simulate a connection that closed before the message was started.
                 given_back += 1;
                 feed.note(GROUP, Start { at: batch.due, message: Some(message) });
             } else {
@@ -178,14 +178,14 @@ fn what_is_due_at_the_same_time_as_a_large_job_that_is_set_aside_is_found() {
             }
         }
     }
-    assert_eq!((sent, looks), (300, PAUSED + 350), "each is looked at once for each attempt");
-    assert!(most < 300, "{most} rows are read for 128");
+    assert_eq!((sent, looks), (300, PAUSED + 350), "each message is handed out once per attempt");
+    assert!(most < 300, "{most} rows were requested for a page of 128");
     feed.rewind();
     assert!(!rows.read(&mut feed, 6, 0).is_empty());
 }
 
 #[test]
-fn the_last_message_before_those_that_are_set_aside_is_not_passed_by() {
+fn the_last_message_before_paused_recipients_is_not_skipped() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     for index in 0..400 {
         rows.add(5, index, 1);
@@ -194,7 +194,7 @@ fn the_last_message_before_those_that_are_set_aside_is_not_passed_by() {
     for batch in rows.read(&mut feed, 6, 0) {
         feed.set_aside(GROUP, batch.due, &[(batch.claim.locator, 0)]);
     }
-    // The next page ends among them.
+    // Make the next page end among the paused recipients.
     for index in 400..555 {
         rows.add(4, index, 1);
     }
@@ -203,7 +203,7 @@ fn the_last_message_before_those_that_are_set_aside_is_not_passed_by() {
 }
 
 #[test]
-fn earlier_work_is_seen_and_a_lost_partition_is_left() {
+fn earlier_work_moves_the_cursor_back_and_a_lost_partition_is_dropped() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     rows.add(50, 1, 1);
     feed.note(GROUP, Timestamp(50));
@@ -219,7 +219,7 @@ fn earlier_work_is_seen_and_a_lost_partition_is_left() {
 }
 
 #[test]
-fn what_comes_while_a_page_is_read_is_not_forgotten() {
+fn work_added_during_a_page_read_is_not_lost() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     rows.add(5, 1, 1);
     feed.note(GROUP, Timestamp(5));
@@ -234,14 +234,14 @@ fn what_comes_while_a_page_is_read_is_not_forgotten() {
 }
 
 #[test]
-fn what_is_stored_later_than_it_came_is_not_passed_by() {
+fn a_message_committed_out_of_due_order_is_not_skipped() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     rows.add(5, 1, 1);
     rows.add(9, 2, 1);
     feed.note(GROUP, Timestamp(5));
     let request = feed.requests(Timestamp(9), 0)[0];
     let page = rows.page(request, 9);
-    // It is larger than the one that came after it.
+    // This message was received earlier but committed later, for example because it is larger.
     rows.add(7, 3, 1);
     feed.note(GROUP, Timestamp(7));
     let first = feed.take(&page, 10);
@@ -251,20 +251,20 @@ fn what_is_stored_later_than_it_came_is_not_passed_by() {
 }
 
 #[test]
-fn what_is_noted_while_a_page_says_that_nobody_leads_is_read_again() {
+fn work_added_during_a_read_that_finds_no_leadership_is_read_again() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     rows.add(5, 1, 1);
     feed.note(GROUP, Timestamp(5));
     let request = feed.requests(Timestamp(5), 0)[0];
     let lost = Page { term: None, rows: Vec::new(), ..rows.page(request, 5) };
-    // Leadership came back, and with it the news of all that waits.
+    // The node becomes leader again and is notified of all queued work.
     feed.note(GROUP, Timestamp(5));
     assert!(feed.take(&lost, 100).is_empty());
     assert_eq!(recipients(&rows.read(&mut feed, 5, 0)), 1);
 }
 
 #[test]
-fn what_has_just_come_is_taken_at_once_unless_something_is_before_it() {
+fn new_arrivals_bypass_the_page_read_unless_earlier_rows_are_pending() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     rows.add(5, 1, 2);
     let all = |rows: &Rows| Arrivals { term: 7, rows: rows.0.iter().cloned().collect() };
@@ -277,18 +277,18 @@ fn what_has_just_come_is_taken_at_once_unless_something_is_before_it() {
         new.add(at, 3, 1);
         feed.arrive(GROUP, &all(&new), Timestamp(9), 100).map(|taken| recipients(&taken))
     };
-    assert_eq!(arrive(&mut feed, 5), Some(1), "it is another one of the same millisecond");
-    assert_eq!(arrive(&mut feed, 5), None, "it was handed out just now");
-    assert_eq!(arrive(&mut feed, 10), None, "it is not due");
+    assert_eq!(arrive(&mut feed, 5), Some(1), "a different message with the same due time");
+    assert_eq!(arrive(&mut feed, 5), None, "the row was just handed out");
+    assert_eq!(arrive(&mut feed, 10), None, "the row is not due");
     assert_eq!(arrive(&mut feed, 6), Some(1));
     feed.rewind();
-    assert_eq!(arrive(&mut feed, 7), None, "others are to be read before it");
-    assert_eq!(recipients(&rows.read(&mut feed, 9, 0)), 2, "nobody has finished them");
-    assert_eq!(arrive(&mut feed, 6), None, "it was handed out once");
+    assert_eq!(arrive(&mut feed, 7), None, "earlier rows must be read first");
+    assert_eq!(recipients(&rows.read(&mut feed, 9, 0)), 2, "the first recipients were never finished");
+    assert_eq!(arrive(&mut feed, 6), None, "the row was already handed out");
 }
 
 #[test]
-fn what_has_just_come_and_is_held_by_somebody_is_read() {
+fn new_arrivals_claimed_by_another_owner_are_read_from_the_store() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     rows.add(5, 1, 2);
     let arrivals = Arrivals { term: 7, rows: rows.0.iter().cloned().collect() };
@@ -300,12 +300,12 @@ fn what_has_just_come_and_is_held_by_somebody_is_read() {
 }
 
 #[test]
-fn what_others_hold_is_read_again_while_the_queue_is_busy() {
+fn rows_claimed_by_another_owner_are_reread_while_the_queue_is_busy() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     rows.add(5, 1, 1);
     rows.add(6, 2, 1);
     let moved = Locator { group: GROUP, index: 1, slot: 0 };
-    // Who has moved it into this queue has not let it go yet.
+    // The task that moved the message into this queue still holds its claim.
     let held = feed.claims.take(moved, [0]);
     feed.note(GROUP, Timestamp(5));
     let in_work = rows.read(&mut feed, 6, 0);
@@ -316,6 +316,6 @@ fn what_others_hold_is_read_again_while_the_queue_is_busy() {
     feed.look_again();
     let again = rows.read(&mut feed, 6, 1);
     assert_eq!((again.len(), again[0].claim.locator), (1, moved));
-    // The other one is in work here, and its session tells when it ends.
+    // The other message is claimed by this queue's own session, which reports when it finishes.
     assert!(!feed.is_held_elsewhere());
 }

@@ -14,7 +14,7 @@ fn recall(level: u8) -> Arc<Recall> {
     Arc::new(Recall::new(priority(level, Interruption::AfterMessage)))
 }
 
-/// A line in which these have places, numbered from 1.
+/// A wait queue in which connections with these priorities hold slots, numbered from 1.
 fn taken(by: &[Priority]) -> (Line, Vec<Arc<Recall>>) {
     let mut line = Line::default();
     let recalls: Vec<_> = by.iter().map(|priority| Arc::new(Recall::new(*priority))).collect();
@@ -25,11 +25,11 @@ fn taken(by: &[Priority]) -> (Line, Vec<Arc<Recall>>) {
 }
 
 #[test]
-fn those_of_lower_priority_make_room_one_for_each_that_waits() {
+fn each_waiter_preempts_one_holder_of_lower_priority() {
     use Interruption::{AfterMessage, AtOnce, Never};
     use Stage::{Finish, Stay, Stop};
     let low = priority(10, AfterMessage);
-    // Who has places, who waits, what the former hear.
+    // Each case has the holders, the waiters' priorities, and the holders' expected stages.
     let cases: &[([Priority; 3], &[u8], [Stage; 3])] = &[
         ([low; 3], &[], [Stay; 3]),
         ([low; 3], &[10], [Stay; 3]),
@@ -47,7 +47,7 @@ fn those_of_lower_priority_make_room_one_for_each_that_waits() {
         let now = monotonic();
         let turns: Vec<_> =
             (10..).zip(*waiting).map(|(n, level)| line.wait(n, &recall(*level), now)).collect();
-        // Looking again asks nobody else.
+        // A second rebalance must not preempt further holders.
         for _ in 0..2 {
             assert!(!line.settle(UNITS, UNITS, now));
         }
@@ -58,12 +58,12 @@ fn those_of_lower_priority_make_room_one_for_each_that_waits() {
 }
 
 #[test]
-fn a_free_place_goes_to_the_highest_priority_and_then_to_the_first() {
+fn a_free_slot_goes_to_the_highest_priority_then_to_the_oldest_waiter() {
     let (mut line, _) = taken(&[Priority::default(); 3]);
     let now = monotonic();
     let mut turns: Vec<_> =
         (10..).zip([20, 60, 60, 99]).map(|(n, level)| line.wait(n, &recall(level), now)).collect();
-    // Who does not wait any more gets nothing.
+    // A cancelled waiter gets no slot.
     drop(turns.pop());
     let mut order = Vec::new();
     for left in 1..=3 {
@@ -77,7 +77,7 @@ fn a_free_place_goes_to_the_highest_priority_and_then_to_the_first() {
 }
 
 #[test]
-fn more_are_asked_while_nobody_makes_room() {
+fn more_holders_are_preempted_the_longer_a_waiter_waits() {
     let (mut line, recalls) = taken(&[priority(10, Interruption::AfterMessage); 3]);
     let now = monotonic();
     let _turn = line.wait(10, &recall(90), now);
@@ -89,7 +89,7 @@ fn more_are_asked_while_nobody_makes_room() {
 }
 
 #[test]
-fn what_a_smaller_limit_ends_makes_no_room() {
+fn connections_closed_by_a_smaller_limit_do_not_count_as_preempted_for_a_waiter() {
     let (mut line, recalls) = taken(&[priority(10, Interruption::AfterMessage); 3]);
     let now = monotonic();
     let _turn = line.wait(10, &recall(90), now);

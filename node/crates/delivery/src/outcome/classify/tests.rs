@@ -23,7 +23,7 @@ fn closed(phase: Phase) -> Failure {
 }
 
 #[test]
-fn verdicts_become_outcomes() {
+fn transaction_results_map_to_outcomes() {
     fn check(text: &str, verdict: &Verdict, class: Class, status: (u8, u16, u16)) {
         let outcome = recipient(verdict, "mx (192.0.2.1)", &settings(text));
         let expected = (class, Status(status.0, status.1, status.2));
@@ -59,7 +59,7 @@ fn verdicts_become_outcomes() {
 }
 
 #[test]
-fn failures_of_sessions_hold_the_queue() {
+fn session_failures_map_to_queue_failures() {
     fn check(text: &str, failure: &Failure, bounces: bool, status: (u8, u16, u16)) {
         let result = session(failure, "mx (192.0.2.1)", &settings(text));
         let expected = Status(status.0, status.1, status.2);
@@ -80,7 +80,7 @@ fn failures_of_sessions_hold_the_queue() {
 }
 
 #[test]
-fn a_used_connection_may_end_before_a_message_has_begun() {
+fn an_early_failure_on_a_reused_connection_is_not_blamed_on_the_message() {
     let unexpected = |phase| Failure::Unexpected { phase, answer: answer(250, None) };
     let garbled = |phase| Failure::Garbled { phase, cause: AnswerError::TooLong };
     let gone = |phase| Failure::ServiceClosed { phase, answer: answer(421, None) };
@@ -103,7 +103,7 @@ fn a_used_connection_may_end_before_a_message_has_begun() {
 }
 
 #[test]
-fn routes_that_lead_nowhere() {
+fn routing_errors_map_to_queue_failures() {
     let check = |text: &str, error: &RouteError, expected: (u8, u16, u16), bounces: Option<u64>| {
         let result = route(error, &settings(text));
         let status = Status(expected.0, expected.1, expected.2);
@@ -144,7 +144,7 @@ fn an_expired_message_keeps_its_last_reason() {
 }
 
 #[test]
-fn patterns_rule_over_what_a_recipient_was_told() {
+fn reply_patterns_override_the_result_of_a_recipient() {
     const TEXT: &str = "<smtp-pattern-list rules>\n reply /^452/ bounce-rcpt\n reply /^45/ skip-mx\n\
         reply /^55/ bounce-queue\n reply /^43/ defer-queue,bounce-rcpt\n\
         reply /^421/ mode=backoff\n</smtp-pattern-list>\n";
@@ -153,7 +153,7 @@ fn patterns_rule_over_what_a_recipient_was_told() {
     let closed = Failure::ServiceClosed { phase: Phase::Rcpt, answer: answer(451, None) };
     for (verdict, expected) in [
         (refused(Phase::Rcpt, 452, None), Some("bounced by smtp-pattern-list rules")),
-        // Only recipients: what is said of the message is tried again.
+        // `bounce-rcpt` applies only to RCPT replies; a deferral after the final dot is retried.
         (refused(Phase::End, 452, None), None),
         (refused(Phase::Rcpt, 430, None), Some("bounced by smtp-pattern-list rules")),
         (refused(Phase::End, 430, None), None),
@@ -178,7 +178,7 @@ fn patterns_rule_over_what_a_recipient_was_told() {
 }
 
 #[test]
-fn an_order_is_for_the_host_or_the_queue() {
+fn pattern_actions_map_to_host_or_queue_failures() {
     let by = "smtp-pattern-list rules";
     let order = |course| Order { course, answer: answer(450, None), by: by.to_owned() };
     for (course, waits, bounces_all, text) in [

@@ -46,7 +46,7 @@ impl Case {
         reports(&attempt, tried.collect(), 0.0).collect()
     }
 
-    /// The accounting row of an outcome for the first recipient.
+    /// The accounting record of an outcome for the first recipient.
     fn row(&self, outcome: Outcome) -> Record {
         let reports = self.reports(&[outcome]);
         codec::read_record(reports[0].results[0].record.as_ref().unwrap()).unwrap()
@@ -62,7 +62,7 @@ fn outcome(class: Class) -> Outcome {
 }
 
 #[test]
-fn notices_go_to_those_who_want_them() {
+fn dsns_follow_the_notify_parameter() {
     let on = |success, failure, delay| Notify::On { success, failure, delay };
     let check = |notify, class, expected| {
         let case = Case::new("", Message { notify, ..Message::default() });
@@ -78,7 +78,7 @@ fn notices_go_to_those_who_want_them() {
 }
 
 #[test]
-fn nobody_is_told_about_mail_from_nobody() {
+fn no_dsn_is_sent_for_a_null_sender_or_when_suppressed() {
     let case = Case::new("", Message { from: "", ..Message::default() });
     assert_eq!(case.notices(&[outcome(Class::Bounced)]), 0);
     let mut case = Case::new("", Message::default());
@@ -87,7 +87,7 @@ fn nobody_is_told_about_mail_from_nobody() {
 }
 
 #[test]
-fn a_notice_that_would_only_be_read_here_is_not_made() {
+fn no_dsn_is_sent_if_the_local_bounce_processor_would_consume_it() {
     let processor = |lines: &str| {
         let lists = "<address-list>\n address /./\n</address-list>";
         let section =
@@ -100,7 +100,7 @@ fn a_notice_that_would_only_be_read_here_is_not_made() {
 }
 
 #[test]
-fn a_server_that_passes_requests_on_reports_for_itself() {
+fn no_success_dsn_is_sent_if_the_next_hop_supports_dsn() {
     let notify = Notify::On { success: true, failure: true, delay: false };
     let mut case = Case::new("", Message { notify, ..Message::default() });
     case.path.passes_dsn = true;
@@ -109,7 +109,7 @@ fn a_server_that_passes_requests_on_reports_for_itself() {
 }
 
 #[test]
-fn a_delay_is_told_once_per_interval() {
+fn a_delay_dsn_is_sent_once_per_interval() {
     let notify = Notify::On { success: false, failure: true, delay: true };
     let told = |age_s| {
         let message = Message { notify, age_s, ..Message::default() };
@@ -120,7 +120,7 @@ fn a_delay_is_told_once_per_interval() {
 }
 
 #[test]
-fn the_interval_of_notices_of_delay_is_that_of_the_domain() {
+fn the_delay_dsn_interval_comes_from_the_domain_settings() {
     let notify = Notify::On { success: false, failure: true, delay: true };
     let told = |lines: &str, age_s| {
         let message = Message { notify, age_s, ..Message::default() };
@@ -136,7 +136,7 @@ fn the_interval_of_notices_of_delay_is_that_of_the_domain() {
 }
 
 #[test]
-fn who_waits_for_a_queue_is_told_of_and_stays_where_he_is() {
+fn a_delay_dsn_for_a_deferred_queue_does_not_reschedule_the_recipient() {
     let notify = Notify::On { success: false, failure: false, delay: true };
     let to = ["a@x.example", "b@x.example"];
     let mut case = Case::new("", Message { notify, to: &to, ..Message::default() });
@@ -157,7 +157,7 @@ fn who_waits_for_a_queue_is_told_of_and_stays_where_he_is() {
 }
 
 #[test]
-fn what_others_sent_is_copied_once_for_all_who_got_it() {
+fn bcc_upon_delivery_makes_one_copy_of_submitted_mail() {
     const BCC: &str = "bcc-upon-delivery Archive@x.example";
     let to = ["a@x.example", "b@x.example", "archive@X.example"];
     let mut case = Case::new(BCC, Message { to: &to, ..Message::default() });
@@ -166,7 +166,7 @@ fn what_others_sent_is_copied_once_for_all_who_got_it() {
         reports.into_iter().filter_map(|report| report.copy).collect::<Vec<_>>()
     };
     let (delivered, deferred) = (Class::Delivered, Class::Deferred);
-    assert!(copies(&case, [delivered; 3]).is_empty(), "the server wrote it itself");
+    assert!(copies(&case, [delivered; 3]).is_empty(), "locally generated mail is not copied");
     case.stored.envelope.origin = Origin::Pickup { host: "h".to_owned() };
     case.stored.envelope.require_tls = RequireTls::Required;
     case.stored.envelope.body_type = BodyType::EightBitMime;
@@ -179,13 +179,13 @@ fn what_others_sent_is_copied_once_for_all_who_got_it() {
     assert_eq!(envelope.require_tls, RequireTls::Required);
     assert_eq!(envelope.body_type, BodyType::EightBitMime);
     assert!(envelope.suppress_dsn && envelope.size_bytes == copy.body.len() as u64);
-    assert!(envelope.dated_when_sent, "its text has no date either");
+    assert!(envelope.dated_when_sent, "the copy also needs a Date field");
     assert!(copies(&case, [deferred; 3]).is_empty());
-    assert!(copies(&case, [deferred, deferred, delivered]).is_empty(), "the reader has it");
+    assert!(copies(&case, [deferred, deferred, delivered]).is_empty(), "the BCC address already received the message");
 }
 
 #[test]
-fn an_attempt_that_was_the_last_bounces_with_its_reason() {
+fn a_deferral_of_an_expired_message_bounces_with_its_reason() {
     let message = Message { age_s: 2 * HOUR_S, ..Message::default() };
     let case = Case::new("bounce-after 1h", message);
     let reports = case.reports(&[outcome(Class::Deferred)]);
@@ -196,8 +196,8 @@ fn an_attempt_that_was_the_last_bounces_with_its_reason() {
 }
 
 #[test]
-fn categories_go_by_words_of_servers_and_else_by_the_status() {
-    // PowerMTA's lists have words before codes.
+fn bounce_categories_match_the_reply_or_else_the_status() {
+    // PowerMTA's pattern lists put text patterns before status codes.
     let text = "</domain>\n<bounce-category-patterns>\n /refused|spam/ policy-related\n \
         /^[45]\\.4\\.1;/ no-answer-from-host\n /own words/ my-own\n // other\n\
         </bounce-category-patterns>\n<acct-file b.csv>\n records b\n</acct-file>\n\
@@ -217,7 +217,7 @@ fn categories_go_by_words_of_servers_and_else_by_the_status() {
 }
 
 #[test]
-fn deliveries_have_a_category_where_patterns_name_it() {
+fn deliveries_get_a_category_only_if_a_pattern_matches_success() {
     for (pattern, expected) in [(r"/^2.\d+.\d+;/ success", "success"), ("/^5/ bad", "")] {
         let text = format!(
             "</domain>\n<bounce-category-patterns>\n {pattern}\n // other\n\
@@ -229,7 +229,7 @@ fn deliveries_have_a_category_where_patterns_name_it() {
 }
 
 #[test]
-fn results_with_the_same_notice_share_a_report() {
+fn results_with_the_same_kind_of_dsn_share_a_report() {
     let to = ["a@x.example", "b@x.example", "c@x.example", "d@x.example"];
     let case = Case::new("", Message { to: &to, ..Message::default() });
     let classes = [Class::Delivered, Class::Bounced, Class::Deferred, Class::Bounced];
@@ -243,11 +243,11 @@ fn results_with_the_same_notice_share_a_report() {
         .collect();
     assert_eq!(shape, [(vec![0, 2], false), (vec![1, 3], true)]);
     let rows = reports.iter().flat_map(|r| &r.results).filter(|r| r.record.is_some()).count();
-    assert_eq!(rows, 1, "only deliveries are wanted");
+    assert_eq!(rows, 1, "only delivery records are configured");
 }
 
 #[test]
-fn a_notice_is_protected_like_its_message() {
+fn a_dsn_inherits_requiretls_from_its_message() {
     let check = |message, expected| {
         let mut case = Case::new("", Message::default());
         case.stored.envelope.require_tls = message;
@@ -261,7 +261,7 @@ fn a_notice_is_protected_like_its_message() {
 }
 
 #[test]
-fn domains_of_senders_decide_about_their_notices() {
+fn domain_settings_control_whether_and_how_dsns_are_sent() {
     let text = |lines: &str| {
         let case =
             Case::new(&format!("</domain>\n{lines}\n<domain y.example>"), Message::default());
@@ -287,7 +287,7 @@ fn domains_of_senders_decide_about_their_notices() {
 }
 
 #[test]
-fn long_rows_are_split_by_bytes_and_each_part_has_the_dsn_of_its_recipients() {
+fn large_results_are_split_by_size_and_each_part_has_the_dsn_of_its_recipients() {
     let to: Vec<String> = (0..100).map(|n| format!("r{n}@x.example")).collect();
     let to: Vec<&str> = to.iter().map(String::as_str).collect();
     let mut case =

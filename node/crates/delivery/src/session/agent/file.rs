@@ -1,4 +1,5 @@
-//! `type file`: messages go into files. A result is reported only after the file is synced.
+//! `type file`: delivers messages to files. A result is committed only after the file has been
+//! fsynced.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek as _, Write as _};
@@ -14,11 +15,11 @@ use super::macros::Macros;
 use crate::outcome::classify;
 use crate::session::send::prepare::Loaded;
 
-/// Into how many parts the places of [`Writers`] are divided.
+/// The total number of semaphore permits that concurrent file writers divide between them.
 const PARTS: u32 = 1 << 24;
 
-/// Who writes files now: as many as `total-max-file` allows, which may change while they do. Each takes
-/// its part of what is there, the larger the fewer may write.
+/// Limits concurrent file writers to `total-max-file`, which may change at run time. Each writer
+/// takes the fraction `1 / total-max-file` of a fixed number of permits.
 pub(crate) struct Writers(Semaphore);
 
 impl Default for Writers {
@@ -28,13 +29,13 @@ impl Default for Writers {
 }
 
 impl Writers {
-    /// Waits for a place. None where there is no limit.
+    /// Waits until another file may be written. Returns `None` immediately if there is no limit.
     pub(crate) async fn place(&self, most: Option<u32>) -> Option<SemaphorePermit<'_>> {
         self.0.acquire_many((PARTS / most?).max(1)).await.ok()
     }
 }
 
-/// Writes a message into the files of its recipients; gives an outcome for each.
+/// Writes a message to each recipient's file and returns one outcome per recipient.
 pub(crate) async fn deliver(
     loaded: &Loaded,
     format: FileFormat,
@@ -43,7 +44,8 @@ pub(crate) async fn deliver(
 ) -> Vec<Outcome> {
     let needs_tls = loaded.stored.envelope.require_tls == RequireTls::Required;
     if needs_tls && format == FileFormat::NewfilePickup {
-        // Whoever takes the file up sends it on, and would not know (RFC 8689 4.2.1).
+        // The program that picks up the file would relay it without knowing about REQUIRETLS (RFC
+        // 8689 4.2.1).
         let why = "a file for a pickup directory cannot say that the message needs REQUIRETLS";
         let outcome = classify::own(Class::Bounced, Status(5, 7, 30), why);
         return vec![outcome; loaded.waiting.len()];
@@ -66,16 +68,17 @@ fn failed(error: &str) -> Outcome {
     classify::own(Class::Deferred, Status(4, 2, 0), format!("cannot write file: {error}"))
 }
 
-/// One message for one recipient.
+/// The delivery of one message to one recipient's file.
 struct Item {
     format: FileFormat,
     destination: PathBuf,
-    /// The same for every try, so that a repeated delivery replaces its file.
+    /// The file name. It is the same for every attempt, so that a repeated delivery replaces the
+    /// file.
     name: String,
     sender: String,
     recipient: String,
     received_at: Timestamp,
-    /// The message in two pieces, the first of whole lines.
+    /// The message in two parts, the first of which ends at a line boundary.
     text: (Bytes, Bytes),
 }
 
@@ -107,7 +110,7 @@ impl Item {
         }
     }
 
-    /// A new file that appears under its name when it is complete.
+    /// Writes a new file atomically: it gets its final name only when it is complete.
     fn new_file(&self, head: &[u8]) -> io::Result<()> {
         fs::create_dir_all(&self.destination)?;
         let hidden = self.destination.join(format!(".{}", self.name));
@@ -130,15 +133,14 @@ impl Item {
         let before = file.seek(io::SeekFrom::End(0))?;
         let written = file.write_all(&self.mbox()).and_then(|()| file.sync_all());
         if let Err(error) = written {
-            // Half a message would be taken for a whole one.
+            // Truncate the partial message, which a reader would mistake for a complete one.
             file.set_len(before)?;
             return Err(error);
         }
         if is_new { sync_parent(&self.destination) } else { Ok(()) }
     }
 
-    /// The message as an mbox has it: LF line ends, lines that look like the start of a message
-    /// quoted.
+    /// The message in mbox format: LF line endings, with `From ` lines quoted.
     fn mbox(&self) -> Vec<u8> {
         let sender = if self.sender.is_empty() { "MAILER-DAEMON" } else { &self.sender };
         let date = self.received_at.local().strftime("%a %b %e %H:%M:%S %Y").to_string();
@@ -166,7 +168,7 @@ fn sync_parent(path: &FilePath) -> io::Result<()> {
     }
 }
 
-/// A value that strangers chose, as part of a path: it cannot leave its place.
+/// Sanitises an untrusted value for use in a path, so that it cannot escape its path component.
 fn safe(value: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || "@._+=-~#".contains(c);
     let value: String = value.chars().map(|c| if plain(c) { c } else { '_' }).take(200).collect();
@@ -181,7 +183,7 @@ mod tests {
     use crate::session::agent::macros::tests::expanded;
 
     #[test]
-    fn no_more_write_than_may() {
+    fn concurrent_writers_are_limited() {
         for most in [1, 2, 3, 7, 10, 100, 999] {
             let writers = Writers::default();
             let place = || writers.place(Some(most)).now_or_never().flatten();
@@ -192,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn macros_cannot_leave_their_place() {
+    fn macro_values_cannot_escape_their_path_component() {
         for (address, template, expected) in [
             ("Bob@X.example", "/m/$domain/$user", "/m/x.example/bob"),
             ("Bob@X.example", "/m/$from-$bodytype$timet", "/m/a@client.example-8BITMIME0"),
@@ -220,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_file_holds_the_message_as_it_is() {
+    fn a_new_file_contains_the_message_unchanged() {
         let directory = tempfile::tempdir().unwrap();
         let folder = directory.path().join("new");
         item(FileFormat::NewfilePlain, folder.clone(), ".x\r\n").write().unwrap();
@@ -228,11 +230,11 @@ mod tests {
         item(FileFormat::NewfilePickup, folder.clone(), "x\r\n").write().unwrap();
         let text = fs::read_to_string(folder.join("1-0.eml")).unwrap();
         assert_eq!(text, "x-sender: a@client.example\r\nx-receiver: b@x.example\r\nx\r\n");
-        assert_eq!(fs::read_dir(folder).unwrap().count(), 1, "nothing else is left");
+        assert_eq!(fs::read_dir(folder).unwrap().count(), 1, "no temporary file is left");
     }
 
     #[test]
-    fn an_mbox_grows_and_its_messages_stay_apart() {
+    fn messages_are_appended_to_an_mbox_with_from_lines_quoted() {
         let directory = tempfile::tempdir().unwrap();
         let mbox = directory.path().join("mbox");
         let write = || {

@@ -1,8 +1,8 @@
-//! `type http-delivery`: messages are posted to a web server, for one recipient at a time, and the
-//! status of the answer decides.
+//! `type http-delivery`: POSTs each message to a web server, one recipient at a time. The HTTP
+//! status determines the outcome.
 //!
-//! Each post has a connection of its own. A server that cannot be reached, or says that it takes
-//! nothing now, holds up its queue, as a mail server does.
+//! Each request uses its own connection. A server that is unreachable or overloaded defers the
+//! whole queue, as a mail server would.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -29,22 +29,22 @@ use crate::session::send::prefetch::Supply;
 use crate::session::send::prepare::{Loaded, load};
 use crate::session::send::{no_attempt, transfer};
 
-/// How rows call this way of delivery.
+/// The delivery type as written in accounting records.
 const TYPE: &str = "http-delivery";
-/// Most characters that are kept of the text behind a status.
+/// Maximum number of characters kept from the response body.
 const TEXT_MAX: usize = 300;
-/// The server takes nothing now, whatever the message.
+/// The status for a server that currently accepts no messages at all.
 const BUSY: Status = Status(4, 3, 2);
 
-/// What came of a batch.
+/// The result of handling one batch.
 enum Done {
-    /// The session goes on.
+    /// The session continues.
     Next(BatchEnd),
-    /// The session is over. Without a result nothing was posted.
+    /// The session ends. The batch result is `None` if no request was sent.
     Over(Option<BatchEnd>, SessionEnd),
 }
 
-/// Posts batches to the server, which is connected to when there is a first one.
+/// Runs an HTTP delivery session. It does not connect until it has its first batch.
 pub(crate) async fn run(
     spec: &Spec,
     to: &Endpoint,
@@ -54,12 +54,12 @@ pub(crate) async fn run(
     let mut is_reached = false;
     while let Some(batch) = local::next(spec, assignments).await {
         let done = deliver(spec, to, &batch, &mut is_reached).await;
-        // What is left of it is free for others before they look for it.
+        // Release the batch's claims before the destination re-reads them.
         drop(batch);
         match done {
             Done::Next(result) => spec.tell(SessionEvent::Ended { result, last: false }).await,
             Done::Over(result, end) => {
-                // So is what was handed over beyond it.
+                // Also release the batches that were assigned in advance.
                 Supply { assignments: Some(assignments), next: None }.close();
                 if let Some(result) = result {
                     spec.tell(SessionEvent::Ended { result, last: true }).await;
@@ -85,7 +85,7 @@ async fn deliver(spec: &Spec, to: &Endpoint, batch: &Batch, is_reached: &mut boo
     if !to.url.encrypted && loaded.stored.envelope.require_tls == RequireTls::Required {
         return Done::Next(keep_private(spec, batch, &loaded).await);
     }
-    // A batch may be older than the settings, by which it would have one recipient.
+    // Each request has one recipient, but a batch built under older settings may have more.
     let some_left = loaded.waiting.len() > 1;
     loaded.waiting.truncate(1);
     let number = spec.env.connection_number();
@@ -120,7 +120,7 @@ async fn deliver(spec: &Spec, to: &Endpoint, batch: &Batch, is_reached: &mut boo
     }
 }
 
-/// Bounces a message that must not go in clear (RFC 8689 4.2.1): its server has no other way.
+/// Bounces a REQUIRETLS message because the endpoint does not use TLS (RFC 8689 4.2.1).
 async fn keep_private(spec: &Spec, batch: &Batch, loaded: &Loaded) -> BatchEnd {
     let why = "TLS is required, and the web server is reached in clear";
     let outcome = classify::own(Class::Bounced, Status(5, 7, 10), why);
@@ -129,8 +129,8 @@ async fn keep_private(spec: &Spec, batch: &Batch, loaded: &Loaded) -> BatchEnd {
     transfer::report(spec, batch, loaded, &path, outcomes).await
 }
 
-/// Posts a message over its connection and records what came of it; with the end of the session when
-/// the server takes no others either.
+/// POSTs a message and commits the result. Also returns a session end if the server is not
+/// accepting any messages.
 async fn send(
     spec: &Spec,
     to: &Endpoint,
@@ -145,7 +145,8 @@ async fn send(
     if !may_send || !under_way.as_ref().is_some_and(UnderWay::finish) {
         return (BatchEnd::Lost, None);
     }
-    // From here on the server may have it, and nobody else would know.
+    // From here on the server may have the message, so the delivery is in doubt until its result is
+    // committed.
     let doubt = Doubt::begin(spec, batch.term, loaded);
     let path = path(&line);
     let mta = format!("{} ({})", to.url.host, line.remote.ip());
@@ -170,7 +171,7 @@ async fn send(
     (result, end)
 }
 
-/// Nothing can be posted, whatever the message: the queue waits.
+/// Ends the session with a failure that affects every message, which defers the queue.
 fn failed(dialogue: &Dialogue, status: Status, why: String) -> SessionEnd {
     dialogue.say(About::Connection, &why);
     let failure = QueueFailure::Retry(classify::own(Class::Deferred, status, why));
@@ -192,14 +193,15 @@ fn path(line: &Line) -> Path {
     }
 }
 
-/// Makes the post of a message for the first recipient that waits. Its key is the same each time.
+/// Builds the request for the first pending recipient. Its idempotency key is the same for every
+/// attempt.
 async fn prepare(to: &Endpoint, loaded: &Loaded) -> Result<Ready, String> {
     let envelope = &loaded.stored.envelope;
     let number = loaded.waiting[0].recipient;
     let recipient = envelope.recipients[usize::from(number)].address.to_string();
     let sender = envelope.sender.to_string();
     let (head, rest) = loaded.pieces();
-    // Large messages take their time.
+    // Encoding a large message is slow, so do it on a blocking thread.
     let making =
         spawn_blocking(move || content(&sender, &recipient, [&head[..], &rest[..]].concat()));
     let body = making.await.map_err(|error| error.to_string())?;
@@ -207,7 +209,7 @@ async fn prepare(to: &Endpoint, loaded: &Loaded) -> Result<Ready, String> {
     post::prepare(to, Post { media_type: "application/json", key, body }).await
 }
 
-/// A message as JSON. One that is no UTF-8 is in Base64, and another field says so.
+/// Encodes a message as JSON. Content that is not UTF-8 is Base64-encoded and flagged as such.
 fn content(sender: &str, recipient: &str, text: Vec<u8>) -> Bytes {
     let headers: Vec<Value> = Headers::parse(&text).fields().map(header).collect();
     let (text, is_base64) = match String::from_utf8(text) {
@@ -219,20 +221,20 @@ fn content(sender: &str, recipient: &str, text: Vec<u8>) -> Bytes {
         "rcpt_to": recipient,
         "content": { "email_rfc822_is_base64": is_base64 },
     });
-    // Moved to their places: they may be large.
+    // Move these values in instead of copying them with `json!`, since they may be large.
     message["content"]["email_rfc822"] = text.into();
     message["content"]["headers"] = headers.into();
     message.to_string().into()
 }
 
-/// A field by its name, unfolded.
+/// One header field as a JSON object of its name and unfolded value.
 fn header((field, end): (&[u8], usize)) -> Value {
     let name = String::from_utf8_lossy(&field[..end]);
     let value = String::from_utf8_lossy(&field[end + 1..]).replace("\r\n", "");
     json!({ name.trim_end(): value.trim() })
 }
 
-/// What an answer means for the message, in the server's words.
+/// The outcome for an HTTP response, quoting the server's text.
 fn answered(reply: &Reply) -> Outcome {
     let (class, status) = meaning(reply.status);
     let text = reply.text.replace(|c: char| c.is_control(), " ");
@@ -242,8 +244,8 @@ fn answered(reply: &Reply) -> Outcome {
     classify::own(class, status, format!("HTTP {}{colon}{text}", reply.phrase))
 }
 
-/// Only what says that no later attempt can fare better bounces: most errors are of the server, or of
-/// its operator.
+/// Maps an HTTP status. Only statuses for which a retry cannot help cause a bounce, since most
+/// errors are the fault of the server or its operator.
 const fn meaning(status: u16) -> (Class, Status) {
     match status {
         200..=299 => (Class::Delivered, Status(2, 0, 0)),
@@ -261,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_status_decides() {
+    fn http_statuses_map_to_outcomes() {
         for (status, class, expected) in [
             (200, Class::Delivered, "2.0.0"),
             (204, Class::Delivered, "2.0.0"),
@@ -283,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_json_whatever_is_in_it() {
+    fn any_message_content_is_encoded_as_valid_json() {
         let read = |text: &[u8]| -> Value {
             serde_json::from_slice(&content("", "b@x.example", text.to_vec())).unwrap()
         };

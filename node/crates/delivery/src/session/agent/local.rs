@@ -1,4 +1,4 @@
-//! Messages that end on this node: `type discard`, `type file` and `type pipe`.
+//! Local delivery: `type discard`, `type file` and `type pipe`.
 
 use convoy_config::settings::DeliveryType;
 use convoy_message::{Class, Outcome, Status};
@@ -24,7 +24,7 @@ pub(crate) async fn run(spec: &Spec, assignments: &mut mpsc::Receiver<Batch>) ->
     SessionEnd::Finished
 }
 
-/// What to do next. None when the session is to end.
+/// Waits for the next batch. Returns `None` when the session must end.
 pub(crate) async fn next(spec: &Spec, assignments: &mut mpsc::Receiver<Batch>) -> Option<Batch> {
     tokio::select! {
         biased;
@@ -45,7 +45,8 @@ async fn deliver(spec: &Spec, batch: &Batch) -> BatchEnd {
     if let Some(end) = no_attempt::put_off(spec, batch, &loaded).await {
         return end;
     }
-    // Before it begins, which a hand-over would wait for.
+    // Acquire the writer permit before the transaction begins, so that a leadership transfer does
+    // not wait for it.
     let _place = match &spec.settings.delivery_type {
         DeliveryType::File { .. } => {
             let most = spec.env.config.load().server.total_max_file;
@@ -63,7 +64,8 @@ async fn deliver(spec: &Spec, batch: &Batch) -> BatchEnd {
         return BatchEnd::Lost;
     }
     let count = loaded.waiting.len();
-    // What a program has done by the time of a crash nobody else knows.
+    // Pipe deliveries are tracked as in doubt: after a crash, it is unknown what the command has
+    // done.
     let mut doubt = None;
     let (dlv_type, outcomes): (_, Vec<Outcome>) = match &spec.settings.delivery_type {
         DeliveryType::File { format, destination } => {

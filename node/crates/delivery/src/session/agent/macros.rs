@@ -1,34 +1,34 @@
-//! `$` names in `file-destination` and `command`: what they say of a message and one recipient.
+//! Expansion of `$name` macros in `file-destination` and `command`, for one message and recipient.
 
 use convoy_message::address::unquoted;
 use convoy_message::{BodyType, Envelope, Recipient, received};
 
 use crate::session::send::prepare::Loaded;
 
-/// What the names stand for.
+/// The values that macros expand to.
 pub(crate) struct Macros<'a> {
     envelope: &'a Envelope,
     recipient: &'a Recipient,
-    /// `macro-variables-preserve-case`.
+    /// Whether `$from` and `$to` keep their case (`macro-variables-preserve-case`).
     preserve_case: bool,
 }
 
 impl<'a> Macros<'a> {
-    /// For the recipient at this place among those that wait.
+    /// The macros for the recipient at index `i` of the loaded batch.
     pub(crate) fn of(loaded: &'a Loaded, i: usize, preserve_case: bool) -> Self {
         let envelope = &loaded.stored.envelope;
         let recipient = &envelope.recipients[usize::from(loaded.waiting[i].recipient)];
         Self { envelope, recipient, preserve_case }
     }
 
-    /// What one of [`crate::config::command::MESSAGE_NAMES`] says.
+    /// The value of one of [`crate::config::command::MESSAGE_NAMES`].
     fn value(&self, name: &str) -> Option<String> {
         let (address, at) = (&self.recipient.address, self.envelope.received_at);
         let cased = |text: String| if self.preserve_case { text } else { text.to_lowercase() };
         Some(match name {
             "from" => cased(self.envelope.sender.to_string()),
             "to" => cased(address.to_string()),
-            // What follows a plus sign is for the user to sort by.
+            // Drop the subaddress after a plus sign, which is only for the user's own filtering.
             "user" => {
                 let local = unquoted(address.local());
                 local.split('+').next().unwrap_or_default().to_lowercase()
@@ -47,8 +47,8 @@ impl<'a> Macros<'a> {
         })
     }
 
-    /// Replaces each `$name` by its value in the given form; `$$` is a dollar sign, and unknown names
-    /// stay as they are.
+    /// Replaces each `$name` with its value, passed through `form`. `$$` is a literal dollar sign,
+    /// and unknown names are left unchanged.
     pub(crate) fn expand(&self, text: &str, form: impl Fn(&str) -> String) -> String {
         let mut out = String::new();
         let mut rest = text;
@@ -79,7 +79,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Shows the macros of a message from `A@Client.example` to `check`.
+    /// Calls `check` with the macros of a message from `A@Client.example`.
     pub(crate) fn expanded(recipient: &str, preserve_case: bool, check: impl FnOnce(&Macros<'_>)) {
         let recipient = Recipient {
             address: Address::parse(recipient).unwrap(),
@@ -97,7 +97,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn all_names_that_configurations_may_have_are_replaced() {
+    fn every_macro_that_the_configuration_accepts_has_a_value() {
         expanded("b@x.example", false, |macros| {
             for name in MESSAGE_NAMES {
                 assert!(macros.value(name).is_some(), "{name}");
@@ -106,7 +106,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn names_say_what_they_should() {
+    fn macros_expand_to_the_expected_values() {
         for (preserve_case, text, expected) in [
             (false, "$from $to", "a@client.example bob+tag@x.example"),
             (true, "$from $to", "A@Client.example Bob+Tag@X.example"),

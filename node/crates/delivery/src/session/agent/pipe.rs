@@ -1,7 +1,8 @@
-//! `type pipe`: a program is started for each recipient, with the message as its standard input.
+//! `type pipe`: runs a command once per recipient, with the message on its standard input.
 //!
-//! The input is a file in memory that is complete before the program starts: whatever becomes of this
-//! process, no program takes a part of a message for all of it. No shell sees the command line.
+//! The input is an in-memory file that is complete before the command starts, so that the command
+//! never reads a truncated message, even if this process dies. The command line is not passed to a
+//! shell.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -30,19 +31,21 @@ use crate::outcome::classify;
 use crate::session::Spec;
 use crate::session::send::prepare::Loaded;
 
-/// Bytes of a program's output that are kept; all of it is read.
+/// Maximum bytes of a command's output that are kept. The rest is read and discarded.
 const HEARD_MAX: usize = 1024;
-/// How long output is waited for once the program has ended: what it left behind may hold it open.
+/// How long to wait for output after the command has exited, since a child process may keep the
+/// pipe open.
 const HEARD_AFTER: Duration = Duration::from_secs(1);
-/// Between looks whether this node still leads.
+/// How often to check that this node is still the leader.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// After so many looks in vain it does not: one may come while the system is slow.
+/// Leadership counts as lost after this many consecutive failed checks. A single check may fail
+/// when the system is slow.
 const LOOKS: u32 = 4;
-/// How long a program may take to end that was killed.
+/// How long to wait for a killed command to exit.
 const KILLED: Duration = Duration::from_secs(10);
 
-/// Gives a message to a program for each recipient that waits; an outcome for each. None when this
-/// node lost the right to send: another one starts the program again.
+/// Runs the command for each recipient and returns one outcome each. Returns `None` if this node
+/// lost the right to send, in which case another node runs the command again.
 pub(crate) async fn deliver(
     spec: &Spec,
     batch: &Batch,
@@ -61,7 +64,8 @@ pub(crate) async fn deliver(
     Some(outcomes)
 }
 
-/// The words of a command line for one recipient. A value is within one word, whatever is in it.
+/// Expands the command line for one recipient. A macro's value always stays within one argument,
+/// whatever it contains.
 fn arguments(command: &[String], macros: &Macros<'_>) -> Result<Vec<String>, Outcome> {
     let climbs = Cell::new(false);
     let visible = |value: &str| {
@@ -83,11 +87,11 @@ fn arguments(command: &[String], macros: &Macros<'_>) -> Result<Vec<String>, Out
     command.iter().map(word).collect()
 }
 
-/// How it ended with a program.
+/// How a command's run ended.
 enum Ended {
     ByItself(io::Result<ExitStatus>),
     TooLate,
-    /// This node may not send any more.
+    /// This node lost the right to send.
     Replaced,
 }
 
@@ -126,7 +130,7 @@ async fn run(spec: &Spec, batch: &Batch, loaded: &Loaded, words: Vec<String>) ->
     let result = match ended {
         Ended::ByItself(Ok(status)) => {
             group.0 = None;
-            // What was not said by then belongs to somebody else.
+            // Any later output comes from a process that the command left running.
             let _late = timeout(HEARD_AFTER, hearing).await;
             Some(outcome(status, &said.lock()))
         }
@@ -144,7 +148,7 @@ async fn run(spec: &Spec, batch: &Batch, loaded: &Loaded, words: Vec<String>) ->
     result
 }
 
-/// Starts a program in a process group of its own. Blocks.
+/// Starts the command in its own process group. This call blocks.
 fn start(words: &[String], text: &(Bytes, Bytes)) -> io::Result<Child> {
     let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     Command::new(program)
@@ -157,8 +161,8 @@ fn start(words: &[String], text: &(Bytes, Bytes)) -> io::Result<Child> {
         .spawn()
 }
 
-/// The message as programs of this system read texts: with LF at the end of lines. No line end is cut
-/// by the end of a piece.
+/// Writes the message to an in-memory file, converting CRLF to LF. A CRLF must not be split between
+/// the two pieces.
 fn input(pieces: [&[u8]; 2]) -> io::Result<File> {
     let file = File::from(memfd_create("message", MemfdFlags::CLOEXEC)?);
     let mut out = BufWriter::new(&file);
@@ -177,7 +181,7 @@ fn input(pieces: [&[u8]; 2]) -> io::Result<File> {
     Ok(file)
 }
 
-/// Reads what a program says to its end, so that it never waits for somebody to listen.
+/// Reads a command's output to its end, so that the command never blocks on a full pipe.
 async fn hear(stream: Option<impl AsyncRead + Unpin>, said: &Mutex<Vec<u8>>) {
     let Some(mut stream) = stream else { return };
     let mut piece = [0; 512];
@@ -188,7 +192,7 @@ async fn hear(stream: Option<impl AsyncRead + Unpin>, said: &Mutex<Vec<u8>>) {
     }
 }
 
-/// Resolves when this node may not send any more for the partition of the message.
+/// Resolves when this node may no longer send for the message's partition.
 async fn replaced(spec: &Spec, batch: &Batch) {
     let mut looks = 0;
     while looks < LOOKS {
@@ -198,7 +202,7 @@ async fn replaced(spec: &Spec, batch: &Batch) {
     }
 }
 
-/// What a program's end means, in its own words if it said any.
+/// The outcome for a command's exit status, with its output as the reason.
 fn outcome(status: ExitStatus, said: &[u8]) -> Outcome {
     let (class, meaning) = status.code().map_or((Class::Deferred, Status(4, 3, 0)), meaning);
     let said = String::from_utf8_lossy(said);
@@ -208,8 +212,8 @@ fn outcome(status: ExitStatus, said: &[u8]) -> Outcome {
     classify::own(class, meaning, reason)
 }
 
-/// Exit codes of `sysexits.h`. Others, as of a script that is broken, say nothing of the message: it
-/// is kept.
+/// Maps the exit codes of `sysexits.h`. Other codes, such as those of a broken script, say nothing
+/// about the message, so it is deferred.
 const fn meaning(code: i32) -> (Class, Status) {
     match code {
         0 => (Class::Delivered, Status(2, 0, 0)),
@@ -227,44 +231,45 @@ const fn meaning(code: i32) -> (Class, Status) {
         76 => (Class::Bounced, Status(5, 5, 0)),
         77 => (Class::Bounced, Status(5, 7, 1)),
         78 => (Class::Bounced, Status(5, 3, 5)),
-        // EX_OSERR and EX_IOERR are among them.
+        // This includes EX_OSERR and EX_IOERR.
         _ => (Class::Deferred, Status(4, 3, 0)),
     }
 }
 
-/// A program with all that it has started, which is killed with it. None once it has ended by itself:
-/// what it left behind is meant to stay, and its number may be another's.
+/// The process group of a command, so that its children are killed with it. `None` once the command
+/// has exited by itself: remaining children are meant to keep running, and the id may be reused.
 struct Group(Option<u32>);
 
 impl Group {
-    /// Kills what there is to kill, and waits until the program has ended.
+    /// Kills the process group if the command is still running, and waits for the command to exit.
     async fn end(&mut self, child: &mut Child) {
         let Some(id) = self.0 else { return };
         let killed = async {
             if let Err(error) = Command::from(killer(id)).status().await {
-                tracing::warn!("what the program {id} has started cannot be killed: {error}");
+                tracing::warn!("cannot kill the child processes of pipe command {id}: {error}");
             }
             child.kill().await
         };
         if !matches!(timeout(KILLED, killed).await, Ok(Ok(()))) {
-            tracing::warn!("the program {id} was killed and has not ended");
+            tracing::warn!("pipe command {id} was killed but has not exited");
         }
         self.0 = None;
     }
 }
 
-/// The session was dropped: the node stops.
+/// Kills the process group if the session is dropped, which happens when the node stops.
 impl Drop for Group {
     fn drop(&mut self) {
         if let Some(id) = self.0
             && let Err(error) = killer(id).status()
         {
-            tracing::warn!("the program {id} cannot be killed: {error}");
+            tracing::warn!("cannot kill pipe command {id}: {error}");
         }
     }
 }
 
-/// Signals to process groups are out of reach for safe code here, and every shell can send them.
+/// A shell command that kills a process group. Safe Rust cannot signal a process group here, but
+/// every shell can.
 fn killer(group: u32) -> std::process::Command {
     let mut killer = std::process::Command::new("/bin/sh");
     killer.args(["-c", "kill -9 \"-$1\"", "sh", &group.to_string()]);
@@ -280,7 +285,7 @@ mod tests {
     use crate::session::agent::macros::tests::expanded;
 
     #[test]
-    fn exit_codes_decide() {
+    fn exit_codes_map_to_outcomes() {
         for (code, class, status) in [
             (0, Class::Delivered, "2.0.0"),
             (1, Class::Deferred, "4.3.0"),
@@ -311,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_one_argument_and_no_option() {
+    fn a_macro_value_stays_one_argument_and_cannot_become_an_option() {
         let command =
             |words: &[&str]| words.iter().map(|&word| word.to_owned()).collect::<Vec<_>>();
         let check = |recipient: &str, words: &[&str], expected: Option<&[&str]>| {
@@ -329,12 +334,12 @@ mod tests {
         check("../../b@x.example", &["/p", "/m/$user"], None);
         check("\"b/..\"@x.example", &["/p", "m=$user"], None);
         check("-rf@x.example", &["/p", "u=$user", "-$user"], Some(&["/p", "u=-rf", "--rf"]));
-        // The envelope id of the message, which its sender chose.
+        // The envelope id is also chosen by the sender.
         check("b@x.example", &["/p", "$envid"], None);
     }
 
     #[test]
-    fn programs_read_lines_that_end_in_lf() {
+    fn the_command_reads_the_message_with_lf_line_endings() {
         for (body, expected) in [("a\r\n\r\nb\r\n", "a\n\nb\n"), ("a", "a"), ("", "")] {
             let read = io::read_to_string(input([b"", body.as_bytes()]).unwrap()).unwrap();
             assert_eq!(read, expected);

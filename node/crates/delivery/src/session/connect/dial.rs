@@ -1,4 +1,4 @@
-//! The connection itself: straight, or through the node or the proxy that has the source address.
+//! Opens the TCP connection: directly, or through the node or proxy that has the source address.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -10,23 +10,23 @@ use crate::route::egress::{NoTunnel, Route, Tunnel};
 use crate::route::proxies;
 use crate::session::Spec;
 
-/// Why there is no connection.
+/// Why the connection could not be opened.
 pub(crate) enum NoConnection {
     /// The server cannot be reached.
     Server(String),
-    /// The source address cannot be used, or its node or proxy is gone: another one may do.
+    /// The source address is unusable, or its node or proxy is down. Another origin may work.
     Origin(String),
 }
 
-/// A connection, and what there is to know of it.
+/// A newly opened connection.
 pub(crate) struct Reached {
     pub(crate) wire: Wire,
-    /// Its own address, as far as this node can know.
+    /// The connection's local address, if this node knows it.
     pub(crate) local: Option<SocketAddr>,
     pub(crate) leaving: Option<watch::Receiver<bool>>,
 }
 
-/// Connects to `address`, straight or through who has the source address.
+/// Connects to `address`, directly or through the node or proxy that has the source address.
 pub(crate) async fn reach(
     spec: &Spec,
     origin: Origin<'_>,

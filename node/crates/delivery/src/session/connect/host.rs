@@ -1,4 +1,4 @@
-//! One host: connection, greeting, EHLO, TLS, login.
+//! Opens an SMTP session with one host: connection, greeting, EHLO, STARTTLS and AUTH.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -27,28 +27,28 @@ use crate::session::rollup::Served;
 use crate::tls::policy_lookup::Assessment;
 use crate::tls::stats::Observed;
 
-/// Why an attempt failed.
+/// Why one connection attempt failed.
 pub(crate) enum HostFailure {
-    /// Its TLS is broken, and the policy allows another attempt in clear.
+    /// TLS failed, and the policy allows another attempt in plaintext.
     TryInClear(policy::Clear),
-    /// It may have stumbled over the session of an earlier connection: it gets a full handshake.
+    /// TLS session resumption may have caused the failure, so retry with a full handshake.
     OfferedSession,
-    /// The way to it was lost: another origin may do.
+    /// The tunnel broke; another origin may work.
     Cut(String),
-    /// No origin is left.
+    /// No usable source address is left.
     NoSource(NoSource),
     Failed(QueueFailure),
-    /// What the recipient's domain asks of encryption cannot be had.
+    /// The recipient domain's TLS policy cannot be satisfied.
     ByDomain(QueueFailure),
 }
 
-/// Why no connection came of a host.
+/// Why no session could be opened with a host.
 pub(crate) enum Ended {
     NoSource(NoSource),
     Failed(Failed),
 }
 
-/// One host that is being tried.
+/// The state of an attempt to open a session with one host.
 pub(crate) struct Host<'a> {
     pub(crate) spec: &'a Spec,
     pub(crate) candidate: Candidate,
@@ -57,16 +57,16 @@ pub(crate) struct Host<'a> {
     pub(crate) path: Path,
     pub(crate) assessment: Assessment,
     leaving: Option<watch::Receiver<bool>>,
-    /// The address that the connection has here.
+    /// The connection's source address.
     local: Option<IpAddr>,
-    /// What its certificate has proved, be it asked for or not.
+    /// How far the server was authenticated, whether or not the policy required it.
     pub(crate) proof: Proof,
     pub(crate) observed: Observed,
-    /// The session of an earlier connection that this one resumes, or tries to.
+    /// The earlier TLS session that this connection resumes or tries to resume.
     pub(crate) offered: Option<Offered>,
-    /// To be reported once the server has said something in TLS.
+    /// The TLS-RPT success event, to be reported once the server has replied inside TLS.
     pub(crate) success: Option<TlsEvent>,
-    /// How its TLS failed, to be remembered once it can be spoken to in clear.
+    /// How TLS failed. The host is listed as broken once a plaintext connection succeeds.
     pub(crate) broken: Option<String>,
 }
 
@@ -99,7 +99,7 @@ impl<'a> Host<'a> {
         format!("{} ({})", self.candidate.host, self.candidate.address.ip())
     }
 
-    /// A second connection follows when TLS failed and clear will do.
+    /// Opens the session, reconnecting in plaintext if TLS fails and the policy allows it.
     pub(crate) async fn open(&mut self) -> Result<Link, Ended> {
         let mut in_clear = None;
         loop {
@@ -109,7 +109,8 @@ impl<'a> Host<'a> {
                     return self.fit(link).await.map_err(|f| self.ended(f, false));
                 }
                 Err(HostFailure::Failed(failure)) => {
-                    // Where a reply has had its address given up, another one may be welcome.
+                    // If a reply pattern disabled this source address, the host may accept another
+                    // one.
                     let goes_on = matches!(failure, QueueFailure::Retry(_))
                         && self.is_refused_address()
                         && self.choice.next(String::new(), true).await.is_ok();
@@ -128,13 +129,13 @@ impl<'a> Host<'a> {
                     return Err(self.ended(deferred(Status(4, 7, 5), reason), false));
                 }
                 Err(HostFailure::TryInClear(why)) => in_clear = Some(why),
-                // From now on it is offered none.
+                // Retry; resumption is no longer attempted with this host.
                 Err(HostFailure::OfferedSession) => {}
             }
         }
     }
 
-    /// May the queue not use the connection's own address any more?
+    /// Whether the connection's source address has been disabled for the queue.
     fn is_refused_address(&self) -> bool {
         self.local.is_some_and(|local| self.spec.env.modes.is_disabled(&self.spec.queue, local))
     }
@@ -144,7 +145,8 @@ impl<'a> Host<'a> {
         Ended::Failed(Failed { failure, path: Box::new(self.path.clone()), by_domain })
     }
 
-    /// A message that needs more than the server gives goes elsewhere (RFC 8689 4.2.1).
+    /// Rejects the connection if it does not meet the message's REQUIRETLS requirement, so that
+    /// another host is tried (RFC 8689 4.2.1).
     async fn fit(&self, mut link: Link) -> Result<Link, QueueFailure> {
         let require = self.assessment.situation.require;
         let Err(unfit) = link.protection.carries(require) else { return Ok(link) };
@@ -211,7 +213,8 @@ impl<'a> Host<'a> {
                     }
                     return Err(self.failed(&failure));
                 }
-                // The machine tells these only after it was given a message or told to quit.
+                // The SMTP client emits these events only after it has been given a message or
+                // asked to quit.
                 Event::Finishing | Event::Done(_) | Event::Next | Event::Closed => {
                     return Err(self.failed(&Failure::TimedOut(Phase::Idle)));
                 }
@@ -219,7 +222,7 @@ impl<'a> Host<'a> {
         }
     }
 
-    /// Connects from the first origin that can be used; those that cannot are not tried again.
+    /// Connects from the first usable origin. Origins that fail are not tried again.
     async fn connect(&mut self) -> Result<Driver, HostFailure> {
         loop {
             self.choice.ready().await;
@@ -272,7 +275,7 @@ impl<'a> Host<'a> {
         Ok(driver)
     }
 
-    /// Listens to replies, if the queue has patterns for them.
+    /// Creates the reply matcher, if the queue has reply patterns.
     fn ear(&self) -> Option<Ear> {
         let Spec { env, config, settings, queue, .. } = self.spec;
         Some(Ear {
@@ -314,16 +317,16 @@ impl<'a> Host<'a> {
         }
     }
 
-    /// Puts the host's name into an outcome that does not have it yet.
+    /// Adds the host's name to the outcome of a failure.
     fn name(&self, failure: QueueFailure) -> QueueFailure {
         match failure {
-            // That of no host.
+            // This failure is not specific to any host.
             QueueFailure::NoSource(_) => failure,
             _ => failure.map(|outcome| Outcome { mta: self.mta(), ..outcome }),
         }
     }
 
-    /// The host failed: says so, and gives its places back. Gives its address.
+    /// Records the host's failure, releases its connection slots and returns its address.
     pub(crate) fn give_up(&mut self, failed: &Failed) -> SocketAddr {
         self.note(&failed.failure);
         self.choice.give_back();

@@ -1,4 +1,4 @@
-//! From a queue's name to a session that takes messages: the route, and its hosts one by one.
+//! Opens an SMTP session for a queue: plans the route, then tries its hosts in order.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -28,92 +28,94 @@ use crate::session::Spec;
 use crate::session::rollup::{self, Served};
 use crate::tls::policy_lookup::Assessment;
 
-/// So long mail waits for a virtual MTA that is not known here. The node that took it may have heard of
-/// a new one earlier.
+/// How long mail for an unknown virtual MTA is kept before it bounces. The node that accepted it
+/// may have received a new configuration first.
 const NEWS_MAX: Duration = Duration::from_secs(600);
 
-/// An open session.
+/// An open SMTP connection that is ready to send messages.
 pub(crate) struct Link {
     pub(crate) driver: Driver,
     /// `name (address)` of the server.
     pub(crate) mta: String,
-    /// The server's name, lower case.
+    /// The server's host name, in lower case.
     pub(crate) exchanger: String,
-    /// What the server has proved.
+    /// How far the server has been authenticated.
     pub(crate) proof: Proof,
-    /// Domains of a rollup whose mail it takes.
+    /// The rollup domains whose mail this connection is known to be able to carry.
     pub(crate) served: Served,
     pub(crate) host: SocketAddr,
-    /// Its local address, if it was chosen.
+    /// The source address, if one was chosen explicitly.
     pub(crate) source: Option<IpAddr>,
-    /// Limits on its source address and its host under which it has a place.
+    /// The per-source and per-host limits under which the connection holds a slot.
     pub(crate) places: Vec<Bound>,
-    /// The address that it has here, whoever chose it.
+    /// The actual local address, whether it was chosen explicitly or by the system.
     pub(crate) local: Option<IpAddr>,
-    /// Shared by all results that are on their way to the record.
+    /// The connection details, shared with all results that are still being committed.
     pub(crate) path: Arc<Path>,
-    /// Which messages may go over it.
+    /// The security properties that decide which messages the connection may carry.
     pub(crate) protection: Protection,
-    /// Transactions that ended with an answer.
+    /// The number of transactions that ended with a reply.
     pub(crate) transfers: u32,
-    /// Transactions begun.
+    /// The number of transactions started.
     pub(crate) messages: u32,
-    /// Recipients refused.
+    /// The number of recipients rejected.
     pub(crate) errors: u32,
-    /// Of a tunnel: becomes true when its node is about to stop.
+    /// For a tunnelled connection, becomes true when the tunnel's node is about to stop.
     pub(crate) leaving: Option<watch::Receiver<bool>>,
 }
 
 impl Link {
-    /// Is the node about to stop that the connection goes through?
+    /// Whether the node through which the connection is tunnelled is about to stop.
     pub(crate) fn must_leave(&self) -> bool {
         self.leaving.as_ref().is_some_and(|leaving| *leaving.borrow())
     }
 
-    /// Ends the connection, in order if that is possible.
+    /// Sends QUIT if the protocol state allows it.
     pub(crate) async fn leave(&mut self) {
         if self.driver.client.may_quit() {
             self.driver.quit().await;
         }
     }
 
-    /// The next event, or none when the connection is to be left.
+    /// The next event, or `None` if the connection must close because the tunnel's node is
+    /// stopping.
     pub(crate) async fn event_or_leave(&mut self) -> Option<Event> {
         let Some(leaving) = &mut self.leaving else { return Some(self.driver.event().await) };
         tokio::select! {
             event = self.driver.event() => Some(event),
-            // A tunnel that is over says so by an event.
+            // The watch's error is ignored, because a closed tunnel is reported as an event.
             Ok(_) = leaving.wait_for(|leaving| *leaving) => None,
             else => None,
         }
     }
 }
 
-/// No session could be opened.
+/// Why no session could be opened.
 #[derive(Debug)]
 pub(crate) enum Unopened {
     Failed {
         failure: QueueFailure,
         path: Box<Path>,
-        /// What the recipient's domain asks of encryption stood in the way: a message that sets it
-        /// aside may go all the same.
+        /// Whether the recipient domain's TLS policy caused the failure. Messages with
+        /// `TLS-Required: no` may still be sent.
         by_domain: bool,
-        /// Hosts that were tried.
+        /// The hosts that were tried.
         hosts: Vec<SocketAddr>,
     },
-    /// Nobody knows where the domain's mail goes, or it goes nowhere.
+    /// The route lookup failed, or the domain has no route.
     Astray {
         failure: QueueFailure,
         path: Box<Path>,
-        /// As above.
+        /// Whether the lookup may have failed only because the TLS policy requires DNSSEC.
         by_domain: bool,
     },
-    /// The limits of all source addresses, or of a host that could be tried, are reached until then.
+    /// All source addresses, or a host that could still be tried, are at their limits until this
+    /// time.
     Held { until: Instant },
 }
 
 impl Unopened {
-    /// Does only what the recipient's domain asks for stand in the way?
+    /// Whether the recipient domain's TLS policy is the only obstacle.
     pub(crate) const fn is_by_domain(&self) -> bool {
         match self {
             Self::Failed { by_domain, .. } | Self::Astray { by_domain, .. } => *by_domain,
@@ -122,35 +124,36 @@ impl Unopened {
     }
 }
 
-/// What a connection is opened for.
+/// The requirements for a new connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Purpose<'a> {
-    /// What a sender asks of encryption.
+    /// The sender's TLS requirement.
     pub(crate) require: RequireTls,
-    /// In the queue of a rollup, the domain whose mail it is to take.
+    /// In a rollup queue, the domain whose mail the connection must carry.
     pub(crate) domain: Option<&'a str>,
-    /// The destination has counted the connection. It does so once per session.
+    /// Whether the destination has already charged the connection to the rate limits, which it does
+    /// once per session.
     pub(crate) is_counted: bool,
 }
 
 impl Purpose<'_> {
-    /// All messages of the queue.
+    /// A session's first connection, for any message of the queue.
     pub(crate) const QUEUE: Self =
         Self { require: RequireTls::Unasked, domain: None, is_counted: true };
 
-    /// Messages that ask for something, besides the connection that the session has, or had.
+    /// An additional connection of a session, for messages with the given TLS requirement.
     pub(crate) const fn messages(require: RequireTls) -> Self {
         Self { require, domain: None, is_counted: false }
     }
 }
 
-/// A temporary failure in our own words.
+/// A locally generated temporary failure.
 pub(crate) fn deferred(status: Status, reason: impl Into<String>) -> QueueFailure {
     QueueFailure::Retry(classify::own(Class::Deferred, status, reason))
 }
 
-/// Tries the hosts of the queue one after the other. Gives the hosts that failed along with the
-/// session.
+/// Tries the queue's hosts in order. Returns the open connection and the hosts that failed before
+/// it.
 pub(crate) async fn open(
     spec: &Spec,
     purpose: Purpose<'_>,
@@ -169,8 +172,8 @@ pub(crate) async fn open(
     Err(why)
 }
 
-/// Mail for a domain that has no mail exchangers, and does not answer itself, waits no longer than
-/// `bounce-upon-no-mx` says.
+/// If the domain has no MX records and its implicit MX is unreachable, limits the wait to the time
+/// given by `bounce-upon-no-mx`.
 async fn limit_without_mx(spec: &Spec, purpose: Purpose<'_>, failure: &mut QueueFailure) {
     let BounceUponNoMx::After(after) = spec.settings.bounce_upon_no_mx else { return };
     let QueueFailure::Retry(outcome) = failure else { return };
@@ -205,7 +208,8 @@ async fn first_open(
     });
     let some_failed = candidates.len() < planned;
     take_turns(&mut candidates, spec.settings.mx_connection_attempts, spec.failures);
-    // When all of an attempt refuse everybody, the others will. What TLS they have says nothing of others.
+    // If all hosts in this attempt refuse all mail, the untried ones are assumed to as well. That
+    // does not hold for REQUIRETLS, which untried hosts may support.
     let some_left = require == RequireTls::Required && candidates.len() < planned;
     let some_skipped = some_failed || some_left;
     let mut tried = Tried { some_skipped, refusal: said, ..Tried::default() };
@@ -248,19 +252,19 @@ async fn first_open(
     }
     let Some(until) = tried.held_until() else { return Err(tried.end()) };
     if is_counted {
-        // It has connected to nobody, and looks again soon.
+        // No connection was attempted and the session will be retried soon, so refund the charge.
         spec.env.limits.unspend(&spec.counted, 1);
     }
-    // One that has no room is looked at again soon; those that failed are left alone for longer. In the
-    // queue of a rollup they may be fit for others.
+    // A host at its limit is retried soon, whereas failed hosts are skipped for longer. In a rollup
+    // queue they are not skipped, since they may work for other domains.
     if !spec.is_shared && !tried.hosts.is_empty() {
         spec.tell(SessionEvent::Unreachable(tried.hosts)).await;
     }
     Err(Unopened::Held { until })
 }
 
-/// Leaves out addresses to which the system has no way, as those of IPv6 on many machines, if there are
-/// others. No mail waits for them that all others refuse.
+/// Drops addresses to which the system has no route (often IPv6), provided that others remain.
+/// Otherwise they would keep mail deferred that all reachable hosts reject.
 fn keep_reachable(candidates: &mut Vec<Candidate>, has_way: impl Fn(SocketAddr) -> bool) {
     let has = |is_ipv4| candidates.iter().any(|one| one.address.is_ipv4() == is_ipv4);
     if !has(true) || !has(false) {
@@ -273,8 +277,8 @@ fn keep_reachable(candidates: &mut Vec<Candidate>, has_way: impl Fn(SocketAddr) 
     }
 }
 
-/// Leaves the hosts of one attempt, so many at most. After a failure the next one goes on with those that
-/// were left out: each has its turn (RFC 5321 5.1).
+/// Limits the number of hosts in one attempt. After each failure the next attempt continues with
+/// the hosts that were left out, so that all are eventually tried (RFC 5321 5.1).
 fn take_turns(candidates: &mut Vec<Candidate>, most: Option<u32>, failures: u32) {
     let most = most.and_then(|most| usize::try_from(most).ok()).unwrap_or(usize::MAX);
     if candidates.len() <= most {
@@ -286,28 +290,28 @@ fn take_turns(candidates: &mut Vec<Candidate>, most: Option<u32>, failures: u32)
     candidates.truncate(most);
 }
 
-/// How an attempt at one host ended.
+/// The failure of an attempt at one host.
 pub(crate) struct Failed {
     pub(crate) failure: QueueFailure,
     pub(crate) path: Box<Path>,
-    /// See [`Unopened::Failed`].
+    /// Whether the recipient domain's TLS policy caused the failure.
     pub(crate) by_domain: bool,
 }
 
-/// A host has as many connections as it may have.
+/// A host that is at its connection limit.
 #[derive(Clone, Copy)]
 struct Full {
     preference: u16,
-    /// It is looked at again then.
+    /// When to check the host again.
     until: Instant,
 }
 
-/// The hosts so far.
+/// The accumulated results of the hosts tried so far.
 #[derive(Default)]
 struct Tried {
-    /// There are others that may do later.
+    /// Whether some hosts were skipped and may work later.
     some_skipped: bool,
-    /// What one of those said that are skipped.
+    /// The earlier refusal of one of the skipped hosts.
     refusal: Option<Outcome>,
     hosts: Vec<SocketAddr>,
     last: Option<Unopened>,
@@ -316,14 +320,15 @@ struct Tried {
 }
 
 impl Tried {
-    /// Notes a host that failed. Is it no use to try others?
+    /// Records a failed host. Returns true if no further host should be tried.
     fn failed(&mut self, host: SocketAddr, failed: Failed) -> bool {
         let Failed { failure, path, by_domain } = failed;
         self.hosts.push(host);
         self.by_domain |= by_domain;
         let is_ordered = failure.is_ordered();
         let bounces = matches!(failure, QueueFailure::Bounce { .. });
-        // What one host refuses for good another may take, also later (RFC 5321 5.1, RFC 8689 4.2.1).
+        // A permanent refusal by one host is not final: another may accept the mail, now or later
+        // (RFC 5321 5.1, RFC 8689 4.2.1).
         if !bounces || self.all_refuse() {
             let waits = bounces && self.some_skipped;
             let failure =
@@ -333,7 +338,7 @@ impl Tried {
         is_ordered
     }
 
-    /// Has no host said anything so far but that it takes no mail at all?
+    /// Whether every host tried so far has refused permanently.
     fn all_refuse(&self) -> bool {
         match &self.last {
             Some(Unopened::Failed { failure, .. }) => {
@@ -344,7 +349,7 @@ impl Tried {
         }
     }
 
-    /// When to look again, if a host or the source addresses have no room before.
+    /// When to try again, if a host or the source addresses are at their limits.
     fn held_until(&self) -> Option<Instant> {
         match (&self.full, &self.last) {
             (Some(Full { until, .. }), _) | (None, Some(Unopened::Held { until })) => Some(*until),
@@ -352,13 +357,14 @@ impl Tried {
         }
     }
 
-    /// Has a better host no room just now? It is waited for: those behind it are for when it fails.
+    /// Whether a more preferred host is at its connection limit. The session then waits for it,
+    /// since less preferred hosts are only for failover.
     fn is_full_before(&self, candidate: &Candidate) -> bool {
         self.full.is_some_and(|full| full.preference < candidate.preference)
     }
 
-    /// Notes that no source address can be used. `limited` is the preference of a host that has limits of
-    /// its own.
+    /// Records that no source address can be used. `limited` is the host's MX preference if the
+    /// host has its own limits.
     fn unsourced(&mut self, spec: &Spec, dialogue: &Dialogue, limited: Option<u16>, why: NoSource) {
         if let (Some(preference), NoSource::Held(until)) = (limited, &why) {
             let Full { preference: best, until: first } =
@@ -391,13 +397,14 @@ impl Tried {
     }
 }
 
-/// The failure of the last host; what the others did is added in the end.
+/// Wraps the failure of the last host. The details of the other hosts are filled in at the end.
 const fn failed_at_last(failure: QueueFailure, path: Box<Path>) -> Unopened {
     Unopened::Failed { failure, path, by_domain: false, hosts: Vec::new() }
 }
 
-/// No source address can be used: the queue waits until that changes. None unless `is_open`: another
-/// host has said more.
+/// Handles the lack of a usable source address, which defers the queue until one is available. A
+/// limit is ignored (`None`) unless `is_open`, since another host has then given a more informative
+/// failure.
 fn unsourced(spec: &Spec, dialogue: &Dialogue, why: NoSource, is_open: bool) -> Option<Unopened> {
     let reason = match why {
         NoSource::Held(until) => {
@@ -416,7 +423,7 @@ pub(crate) fn smtp_path() -> Path {
     Path { dlv_type: "smtp", ..Path::default() }
 }
 
-/// Source addresses and candidates.
+/// Returns the queue's source addresses and candidate hosts.
 async fn plan(
     spec: &Spec,
     dialogue: &Dialogue,
@@ -447,7 +454,8 @@ async fn plan(
             let text = format!("cannot resolve {domain}: {error}");
             dialogue.say(About::Resolution, &text);
             spec.env.board.event(&spec.queue, EventKind::Queue, Timestamp::now(), &text);
-            // Answers that do not validate are no answers, except to who does not ask.
+            // A temporary DNS error may be a DNSSEC validation failure, which would not affect
+            // messages that do not need DNSSEC.
             let unproved = matches!(error, RouteError::Temporary(_));
             let by_domain = unproved && asker.asks_dnssec();
             let mut path = Box::new(smtp_path());
@@ -469,7 +477,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_to_which_there_is_no_way_are_left_out_unless_there_are_no_others() {
+    fn unroutable_addresses_are_dropped_unless_there_are_no_others() {
         let (v4, v6) = ("192.0.2.1:25", "[2001:db8::1]:25");
         for (all, is_reachable, expected) in [
             (&[v6, v4][..], &[v4][..], &[v4][..]),
@@ -487,12 +495,12 @@ mod tests {
             let mut left: Vec<Candidate> = all.iter().map(candidate).collect();
             keep_reachable(&mut left, |to| is_reachable.contains(&to.to_string().as_str()));
             let left: Vec<String> = left.iter().map(|one| one.address.to_string()).collect();
-            assert_eq!(left, expected, "{all:?} with a way to {is_reachable:?}");
+            assert_eq!(left, expected, "{all:?} with a route to {is_reachable:?}");
         }
     }
 
     #[test]
-    fn hosts_that_are_left_out_have_their_turn_in_the_next_attempt() {
+    fn hosts_left_out_of_one_attempt_are_tried_in_the_next() {
         let all = |count: u16| -> Vec<Candidate> {
             let candidate = |preference: u16| Candidate {
                 host: format!("mx{preference}.example"),
@@ -515,7 +523,7 @@ mod tests {
             let mut left = all(count);
             take_turns(&mut left, most, failures);
             let left: Vec<u16> = left.iter().map(|candidate| candidate.preference).collect();
-            assert_eq!(left, expected, "{most:?} of {count} after {failures}");
+            assert_eq!(left, expected, "{most:?} of {count} hosts after {failures} failures");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! From which address, and by which node, a connection is made.
+//! Selects the origin of a connection: its source address, and the node or proxy that has that
+//! address.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -10,33 +11,34 @@ use crate::route::egress::{Egress, Nowhere, Places};
 use crate::route::plan;
 use crate::route::proxies::Proxies;
 
-/// Addresses that a reason names.
+/// Maximum number of addresses named in an error text.
 const NAMED_MAX: usize = 3;
 
-/// Where a connection begins.
+/// Where a connection originates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Origin<'a> {
-    /// None leaves the choice to the system.
+    /// The source address, or `None` to let the system choose.
     pub(crate) source: Option<&'a SourceHost>,
-    /// The node that has the address; none for this one.
+    /// The node that has the address, or `None` for this node.
     pub(crate) node: Option<NodeId>,
 }
 
 impl<'a> Origin<'a> {
-    /// The system chooses.
+    /// The origin that lets the system choose the source address.
     pub(crate) const SYSTEM: Self = Self { source: None, node: None };
 
-    /// The proxy that has the address.
+    /// The proxy that has the address, if any.
     pub(crate) fn way(&self) -> Option<&'a ByProxy> {
         self.source.and_then(|source| source.way.as_ref())
     }
 
-    /// Those of a later place are for when there are none of an earlier one.
+    /// The position in `use-proxy`. Later positions are used only when no earlier one is available.
     pub(crate) fn place(&self) -> usize {
         self.way().map_or(0, |way| way.place)
     }
 
-    /// Who makes the connection, if this node does not: ` on n3`, ` by proxy 192.0.2.1:5000`.
+    /// A suffix that names the node or proxy making the connection, such as ` on n3` or ` by proxy
+    /// 192.0.2.1:5000`. Empty for this node.
     pub(crate) fn by(&self) -> String {
         match (self.way(), self.node) {
             (Some(way), _) => format!(" by proxy {}", way.server),
@@ -50,14 +52,13 @@ impl<'a> Origin<'a> {
     }
 }
 
-/// The origins of a connection to `to`, in the order in which they are to be tried: source
-/// addresses of its family that exist somewhere, in turn. An address that is here is not better
-/// than one on another node, so that all carry the same share. Where there are proxies, there is
-/// nothing else: nothing is sent past them.
+/// The origins to try for a connection to `to`: the available source addresses of the same family,
+/// rotated round-robin. Local addresses are not preferred over remote ones, so that all carry the
+/// same share. If any source uses a proxy, the connection never bypasses the proxies.
 ///
 /// # Errors
 ///
-/// Why there is none: every address is on nodes that are down, or every proxy is.
+/// Returns the reason if every address is on a node that is down, or every proxy is down.
 pub(crate) fn of<'a>(
     sources: &'a [SourceHost],
     to: IpAddr,
@@ -85,7 +86,8 @@ pub(crate) fn of<'a>(
     Ok(living.iter().map(|(source, places)| nearest(source, places, turn)).collect())
 }
 
-/// An address that several nodes have is used by this one, else by each in turn.
+/// For an address that several nodes have, picks this node if possible, and otherwise the others
+/// round-robin.
 fn nearest<'a>(source: &'a SourceHost, places: &Places, turn: usize) -> Origin<'a> {
     let node = (!places.here).then(|| places.nodes[turn % places.nodes.len()]);
     Origin { source: Some(source), node }
@@ -111,7 +113,7 @@ mod tests {
     use super::*;
     use crate::route::egress::{NoTunnel, Route, Tunnel};
 
-    /// Addresses by where they are: this node for none.
+    /// A fake `Egress` with a fixed location for each address.
     struct Atlas(HashMap<IpAddr, Places>);
 
     impl Egress for Atlas {
@@ -120,7 +122,7 @@ mod tests {
         }
 
         fn connect(&self, _: NodeId, _: Route) -> BoxFuture<'static, Result<Tunnel, NoTunnel>> {
-            unreachable!("nothing is connected")
+            unreachable!("this test opens no connection")
         }
 
         fn missing(&self, _: IpAddr) -> bool {
@@ -128,7 +130,7 @@ mod tests {
         }
 
         fn changes(&self) -> watch::Receiver<u64> {
-            unreachable!("nobody waits")
+            unreachable!("this test does not watch for changes")
         }
     }
 
@@ -150,7 +152,7 @@ mod tests {
         Atlas(places.iter().map(of).collect())
     }
 
-    /// The last octet and the node of each origin.
+    /// The last octet of each origin's address, and its node (0 for this one).
     fn origins(sources: &[SourceHost], atlas: &Atlas, turn: usize) -> Vec<(u8, u64)> {
         let found = of(sources, address(200), atlas, &Proxies::default(), turn).unwrap();
         let shown = |origin: &Origin<'_>| match origin.address() {
@@ -161,20 +163,20 @@ mod tests {
     }
 
     #[test]
-    fn addresses_here_and_elsewhere_take_turns_evenly() {
+    fn local_and_remote_addresses_are_used_evenly() {
         let atlas = atlas(&[(1, true, &[], None), (2, false, &[3], None), (4, false, &[2], None)]);
         let sources = sources(4);
         let mut first = HashMap::new();
         for turn in 0..300 {
             let origins = origins(&sources, &atlas, turn);
-            assert_eq!(origins.len(), 3, "the third address exists nowhere");
+            assert_eq!(origins.len(), 3, "no node has the third address");
             *first.entry(origins[0]).or_insert(0) += 1;
         }
         assert_eq!(first, HashMap::from([((1, 0), 100), ((2, 3), 100), ((4, 2), 100)]));
     }
 
     #[test]
-    fn an_address_of_several_nodes_is_used_here_or_by_each_in_turn() {
+    fn an_address_on_several_nodes_is_used_locally_or_else_round_robin() {
         let atlas = atlas(&[(1, true, &[2, 3], None), (2, false, &[2, 3], None)]);
         let sources = sources(2);
         assert_eq!(origins(&sources, &atlas, 0), [(1, 0), (2, 2)]);
@@ -182,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reason_names_addresses_and_who_had_them() {
+    fn the_error_names_the_addresses_and_the_nodes_that_last_had_them() {
         let lost: [(u8, bool, &[u64], Option<u64>); 2] =
             [(1, false, &[], Some(3)), (2, false, &[], None)];
         let reason = |count| {
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn the_system_chooses_when_no_address_fits() {
+    fn the_system_chooses_when_no_source_has_the_right_family() {
         let none = atlas(&[]);
         assert_eq!(of(&[], address(200), &none, &Proxies::default(), 7).unwrap(), [Origin::SYSTEM]);
         let six: IpAddr = "2001:db8::1".parse().unwrap();

@@ -1,5 +1,4 @@
-//! Which local address a connection has, and on which node: one that exists, under the limits of
-//! each address.
+//! Source address selection: picks an address that is available on some node and within its limits.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
@@ -14,56 +13,56 @@ use crate::limits::{Bound, OfHost, OfSources};
 use crate::route::plan;
 use crate::session::Spec;
 
-/// When all addresses are in use, they are looked at again after this time.
+/// Retry delay when all source addresses are at their connection limits.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// Origins of which no connection came that are tried for one host.
+/// Maximum number of failed origins to try for one host.
 const ORIGINS_MAX: usize = 4;
 
-/// Why there is no address to connect from.
+/// Why no source address can be used.
 pub(crate) enum NoSource {
-    /// None exists on a node that is up, or none could be used.
+    /// No address is on a live node, or none could be used.
     Nowhere(String),
-    /// Their limits are reached until then.
+    /// The addresses are at their limits until this time.
     Held(Instant),
 }
 
-/// Is the connection counted by the limits on opening connections?
+/// Whether the connection has been charged to the connection rate limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Counted {
     No,
-    /// By the destination; under limits of source addresses it is not, before it is known that
-    /// there is an address for it.
+    /// The destination has charged it, unless source addresses have their own limits; in that case
+    /// it is charged once an address is available.
     ByDestination,
-    /// It was, for an origin of which no connection came.
+    /// It was charged for an earlier origin that failed to connect.
     Already,
 }
 
-/// An origin that may open a connection; its places are taken.
+/// An origin that may open a connection and whose slots have been taken.
 struct Admitted<'a> {
     origin: Origin<'a>,
     address: Option<IpAddr>,
     places: Vec<Bound>,
-    /// Limits on opening connections, those of the queue included.
+    /// The connection rate limits, including those of the queue.
     connects: Vec<Bound>,
-    /// The next connection is counted already.
+    /// Whether the next connection has already been charged.
     counted: bool,
 }
 
-/// The local address of connections to one host.
+/// Selects the source address for connections to one host.
 pub(crate) struct Choice<'a> {
     spec: &'a Spec,
     sources: &'a [SourceHost],
     to: SocketAddr,
     of_host: OfHost,
-    /// What may be used, the one in use included.
+    /// The origins that may still be used, including the current one.
     left: VecDeque<Origin<'a>>,
     failed: usize,
     now: Admitted<'a>,
 }
 
 impl<'a> Choice<'a> {
-    /// The first origin in turn that exists and that its limits allow a connection to `to`.
-    /// `counted` tells whether the destination has counted the connection.
+    /// Selects the first available origin, in round-robin order, whose limits allow a connection to
+    /// `to`. `counted` says whether the destination has already charged the connection.
     pub(crate) async fn of(
         spec: &'a Spec,
         sources: &'a [SourceHost],
@@ -84,18 +83,18 @@ impl<'a> Choice<'a> {
         self.now.origin
     }
 
-    /// None leaves the choice to the system.
+    /// The selected source address, or `None` to let the system choose.
     pub(crate) const fn address(&self) -> Option<IpAddr> {
         self.now.address
     }
 
-    /// What the connection has of limits on its source address and its host.
+    /// The per-source and per-host limits under which the connection holds a slot.
     pub(crate) fn places(&self) -> &[Bound] {
         &self.now.places
     }
 
-    /// The origin in use does not do: takes the next one. `connected` tells whether a connection
-    /// was made from it, which is counted then.
+    /// Abandons the current origin and selects the next one. `connected` says whether the current
+    /// origin made a connection, in which case the next one is charged separately.
     pub(crate) async fn next(&mut self, reason: String, connected: bool) -> Result<(), NoSource> {
         self.give_back();
         let bad = self.now.origin;
@@ -103,10 +102,11 @@ impl<'a> Choice<'a> {
         let is_down =
             |origin: &Origin<'_>| origin.way().is_some_and(|way| env.proxies.is_down(way));
         self.left.retain(|origin| *origin != bad && !is_down(origin));
-        // One proxy that fails is one less for everybody: all of the list are tried.
+        // Proxy failures do not count against the cap: a failed proxy is marked down for all
+        // sessions, and every listed proxy is tried.
         self.failed += usize::from(bad.way().is_none());
         if self.left.is_empty() || self.failed >= ORIGINS_MAX {
-            // When all have gone meanwhile, that says more than how the last one failed.
+            // If all origins have become unavailable, report that instead of the last error.
             let egress = env.egress.as_ref();
             let gone = origin::of(self.sources, self.to.ip(), egress, &env.proxies, 0).err();
             return Err(NoSource::Nowhere(gone.unwrap_or(reason)));
@@ -117,21 +117,21 @@ impl<'a> Choice<'a> {
         Ok(())
     }
 
-    /// Waits until a connection may be opened, the first one or another.
+    /// Waits until the rate limits allow the next connection.
     pub(crate) async fn ready(&mut self) {
         if !std::mem::take(&mut self.now.counted) {
             wait(self.spec, &self.now.connects).await;
         }
     }
 
-    /// No connection came of it.
+    /// Releases the slots of an origin that did not yield a connection.
     pub(crate) fn give_back(&mut self) {
         let places = std::mem::take(&mut self.now.places);
         self.spec.env.limits.give_back(&self.spec.permit, &places);
     }
 }
 
-/// Is there an address for connections to this host that the queue may use?
+/// Whether the queue has a source address for connections to `to` that is not disabled.
 pub(crate) fn is_left(spec: &Spec, to: SocketAddr) -> bool {
     let sources = plan::sources(&spec.config, &spec.queue.vmta).unwrap_or_default();
     let is_of_kind = |source: &&SourceHost| source.address.is_ipv4() == to.is_ipv4();
@@ -139,7 +139,7 @@ pub(crate) fn is_left(spec: &Spec, to: SocketAddr) -> bool {
     sources.any(|source| !spec.env.modes.is_disabled(&spec.queue, source.address))
 }
 
-/// Drops the addresses that the queue must not use.
+/// Removes the addresses that are disabled for the queue.
 fn enabled<'a>(
     spec: &Spec,
     mut origins: VecDeque<Origin<'a>>,
@@ -159,8 +159,8 @@ fn enabled<'a>(
     Ok(origins)
 }
 
-/// The first origin that the limits admit. Else when to look again. A proxy at its limits is not
-/// down: those behind it in the list do not take over.
+/// The first origin that the limits allow, or else the time to try again. A proxy that is at its
+/// limits is not down, so later proxies in the list do not take over.
 async fn admit_first<'a>(
     spec: &Spec,
     origins: &VecDeque<Origin<'a>>,
@@ -185,7 +185,7 @@ async fn admit_first<'a>(
     let place = origins.front().map_or(0, Origin::place);
     for origin in origins.iter().copied().take_while(|origin| origin.place() == place) {
         let Some(address) = origin.address().or_else(|| system_choice(to)) else {
-            // The system has no way to the server, and says so to whoever connects.
+            // The system has no route to the server; let the connection attempt report that.
             return Ok(unlimited(origin));
         };
         match admit(spec, &limits, of_host, address) {
@@ -203,7 +203,8 @@ async fn admit_first<'a>(
     Err(again.unwrap_or_else(|| monotonic() + AGAIN_AFTER))
 }
 
-/// Takes what a connection from `address` needs; gives the places.
+/// Takes the slots and the rate allowance for a connection from `address`. Returns the limits under
+/// which slots were taken.
 fn admit(
     spec: &Spec,
     limits: &OfSources<'_>,
@@ -230,7 +231,8 @@ async fn wait(spec: &Spec, connects: &[Bound]) {
     }
 }
 
-/// The address that the system would use, if it has a way at all. Nothing is sent to find out.
+/// The source address that the system would use for `to`, or `None` if it has no route. No packet
+/// is sent.
 pub(crate) fn system_choice(to: SocketAddr) -> Option<IpAddr> {
     let any: SocketAddr =
         if to.is_ipv4() { ([0, 0, 0, 0], 0).into() } else { ([0u16; 8], 0).into() };

@@ -1,4 +1,5 @@
-//! TLS with one host: what the policy decides, the handshake, and what it was worth.
+//! STARTTLS with one host: applies the TLS policy, performs the handshake and evaluates the
+//! certificate.
 
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_dns::mx_route::Candidate;
@@ -17,7 +18,7 @@ use crate::route::connection::{Driver, Stream};
 use crate::session::HANDSHAKE_TIMEOUT;
 
 impl Host<'_> {
-    /// Does what the policy says about TLS. `why` is what happened, in detail.
+    /// Applies the TLS policy's decision for `event`. `why` describes the event in detail.
     pub(crate) async fn decide(
         &mut self,
         driver: &mut Driver,
@@ -28,7 +29,7 @@ impl Host<'_> {
             Ok(Step::StartTls) => driver.client.start_tls(monotonic()),
             Ok(_) => driver.client.proceed(monotonic()),
             Err(failure) => {
-                // The session itself is in order, so it ends in order.
+                // The SMTP session itself is healthy, so end it with QUIT.
                 driver.quit().await;
                 return Err(failure);
             }
@@ -36,7 +37,8 @@ impl Host<'_> {
         Ok(())
     }
 
-    /// The decision, if it is to go on with this connection.
+    /// Evaluates the policy for `event`. Returns the next step, or an error if this connection must
+    /// be abandoned.
     fn decision(&mut self, event: Event, why: &str) -> Result<Step, HostFailure> {
         let Decision { step, told } = self.assessment.situation.decide(event);
         self.observed.decided(event, step, why);
@@ -54,21 +56,23 @@ impl Host<'_> {
         Ok(step)
     }
 
-    /// TLS failed and clear will do.
+    /// Handles a TLS failure for which the policy allows a plaintext fallback.
     fn in_clear(&mut self, clear: Clear, why: &str) -> HostFailure {
-        let text = format!("TLS with {} failed, going on in clear: {why}", self.mta());
+        let text = format!("TLS with {} failed, falling back to plaintext: {why}", self.mta());
         self.dialogue.say(About::Tls, &format!("tls:{text}"));
         self.spec.env.board.event(&self.spec.queue, EventKind::Queue, Timestamp::now(), &text);
         self.broken = Some(why.to_owned());
         if self.spec.failures > 0 {
-            // A server that refuses a second connection so soon would never get its mail.
+            // On a retry, list the host now: a server that refuses an immediate second connection
+            // would otherwise never get its mail.
             self.remember_broken();
         }
         HostFailure::TryInClear(clear)
     }
 
-    /// Remembers the host if only its TLS has failed: one that has just gone down fails in clear, too,
-    /// and would get mail in clear for long once it is back.
+    /// Lists the host as having broken TLS. Normally this is called only after plaintext has
+    /// worked: a host that has just gone down fails both ways, and listing it would send it
+    /// plaintext long after it recovers.
     pub(crate) fn remember_broken(&mut self) {
         let Some(why) = self.broken.take() else { return };
         let memory = self.spec.config.server.tls_broken_host_memory;
@@ -89,7 +93,8 @@ impl Host<'_> {
         }
     }
 
-    /// For the report to the domain's owner. A success is one when the server speaks in TLS.
+    /// Records a TLS-RPT event for the domain's owner. A success is held back until the server has
+    /// replied inside TLS.
     fn tell(&mut self, told: Told, why: &str) {
         let to = self.candidate.address.ip();
         let reached = Some((to, self.path.source_ip.parse().ok()));
@@ -103,7 +108,7 @@ impl Host<'_> {
         }
     }
 
-    /// The server has spoken in TLS, if that was begun.
+    /// Reports the pending TLS-RPT success, if any, now that the server has replied inside TLS.
     pub(crate) fn confirm(&mut self) {
         self.success.take().into_iter().for_each(|event| self.spec.env.reports.note(event));
     }
@@ -113,7 +118,7 @@ impl Host<'_> {
         let connector = match self.spec.env.connectors.get(&self.spec.settings.tls) {
             Ok(connector) => connector,
             Err(error) => {
-                tracing::error!("TLS settings of {} cannot be used: {error}", self.spec.queue);
+                tracing::error!("cannot use the TLS settings of {}: {error}", self.spec.queue);
                 return self.decision(failed, &error.to_string()).map(drop);
             }
         };
@@ -142,18 +147,18 @@ impl Host<'_> {
         }
     }
 
-    /// TLS failed. Where an earlier session was offered, that may be why: then nothing is known of
-    /// the host's TLS yet, and a full handshake is made first.
+    /// Handles a TLS failure. If session resumption was attempted, that may be the cause, so a full
+    /// handshake is tried before the host's TLS is judged.
     fn broken(&mut self, event: Event, why: &str) -> Result<(), HostFailure> {
         let Some(offered) = self.offered.take() else { return self.decision(event, why).map(drop) };
         offered.failed();
         self.observed.failed("session not resumed", why);
-        let text = format!("no session was resumed, connecting for a full handshake: {why}");
+        let text = format!("session resumption failed, reconnecting for a full handshake: {why}");
         self.dialogue.say(About::Tls, &format!("tls:{text}"));
         Err(HostFailure::OfferedSession)
     }
 
-    /// The handshake is done: is it good enough?
+    /// Checks a completed handshake against the TLS policy.
     fn secured(&mut self, established: Established) -> Result<(), HostFailure> {
         let Established { summary, certificate, verdict, fault, record, seen, .. } = &established;
         self.dialogue.say(About::Tls, &format!("tls:{summary}"));
@@ -175,10 +180,10 @@ impl Host<'_> {
         Ok(())
     }
 
-    /// What a failed session means.
+    /// Classifies a failure of the SMTP session.
     pub(crate) fn failed(&mut self, failure: &Failure) -> HostFailure {
         if classify::breaks_tls(failure, self.path.tls.is_some()) {
-            // Nothing has come of a handshake that seemed to be done.
+            // The handshake seemed to succeed but did not, so discard its results.
             self.success = None;
             (self.path.tls, self.path.verdict, self.path.group) = (None, "", "");
             if let Err(failure) = self.broken(Event::HandshakeFailed, &failure.to_string()) {
@@ -189,7 +194,8 @@ impl Host<'_> {
         if let (Failure::Closed { phase: Phase::Greeting, .. }, Some(way)) =
             (failure, self.choice.origin().way())
         {
-            // So it says that the server refuses connections, or cannot be reached.
+            // A proxy reports an unreachable server, or a refused connection, by closing the
+            // connection.
             let reason = format!("proxy {} closed the connection before a greeting", way.server);
             return HostFailure::Failed(deferred(Status(4, 4, 1), reason));
         }

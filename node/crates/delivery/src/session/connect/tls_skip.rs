@@ -1,4 +1,4 @@
-//! Hosts that are left alone because of what is known of their encryption.
+//! Skips hosts that the TLS policy rules out before any connection is made.
 
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ use crate::tls::stats::Observed;
 
 const NOT_VALID: &str = "DNSSEC not valid";
 
-/// Why the host is not connected to; none when it may be.
+/// The failure to record if the TLS policy forbids connecting to the host, or `None` if it may be
+/// tried.
 pub(crate) fn refusal(
     assessment: &Assessment,
     spec: &Spec,
@@ -61,8 +62,8 @@ pub(crate) fn refusal(
     })
 }
 
-/// The domain has no route, as DNSSEC is asked for it and no answer can be relied on. Gives what
-/// follows for its mail.
+/// Records that the domain's route lookup failed while DNSSEC was required. Returns the policy
+/// inputs that then apply to its mail.
 pub(crate) fn unanswered(
     spec: &Spec,
     domain: &str,
@@ -84,7 +85,7 @@ pub(crate) fn unanswered(
     Situation { dane: Dane::Bogus, ..situation }
 }
 
-/// As counted beside failures of handshakes.
+/// The label under which the skipped host is counted among the TLS failures.
 const fn kind(assessment: &Assessment, told: Told) -> &'static str {
     match (told, assessment.situation.sts) {
         (Told::Failure(ResultType::DnssecInvalid), _) => NOT_VALID,
@@ -93,7 +94,7 @@ const fn kind(assessment: &Assessment, told: Told) -> &'static str {
     }
 }
 
-/// What is said of a host that is left alone.
+/// The queue failure for a host that the TLS policy rules out.
 pub(crate) fn left(leave: Leave, reason: String, mta: String) -> QueueFailure {
     let class = if leave.bounces { Class::Bounced } else { Class::Deferred };
     let outcome = Outcome { mta, ..classify::own(class, leave.status, reason) };
@@ -104,7 +105,7 @@ pub(crate) fn left(leave: Leave, reason: String, mta: String) -> QueueFailure {
     }
 }
 
-/// A reason, and what there is to add.
+/// Joins a reason and an optional detail.
 pub(crate) fn sentence(reason: &str, detail: &str) -> String {
     if detail.is_empty() { reason.to_owned() } else { format!("{reason}: {detail}") }
 }

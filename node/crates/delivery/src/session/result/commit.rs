@@ -1,4 +1,5 @@
-//! Tells the queue what was done, until it knows it or somebody else is responsible.
+//! Commits delivery results to the queue, retrying until they are committed or another node takes
+//! over.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,17 +18,18 @@ use crate::context::Environment;
 use crate::outcome::hold;
 use crate::outcome::results::Results;
 
-/// Between two tries to record the same results.
+/// Delay between attempts to commit the same results.
 const AGAIN_AFTER: Duration = Duration::from_millis(250);
-/// How long a result waits until earlier attempts with an unknown result are marked.
+/// How long a result waits for earlier attempts with an unknown result to be marked.
 const MARK_PATIENCE: Duration = Duration::from_secs(5);
-/// Between two looks at whether they are.
+/// How often to check whether those attempts have been marked.
 const MARK_POLL: Duration = Duration::from_millis(5);
-/// Large attempts of one partition that build and record their rows at the same time.
+/// How many large attempts per partition may build and commit their accounting records
+/// concurrently.
 const LARGE_AT_ONCE: usize = 2;
 
 /// Bounds the memory of large reports. Each partition has its own permits, so that one without a
-/// majority does not block the others.
+/// quorum does not block the others.
 #[derive(Debug, Default)]
 pub(crate) struct LargeReports(Mutex<HashMap<GroupId, Arc<Semaphore>>>);
 
@@ -39,16 +41,16 @@ impl LargeReports {
     }
 }
 
-/// Records `reports`. A message that was sent and is not recorded would be sent again, so this
-/// does not give up while this node is the one that sends. False when it is not any more, and when
-/// recipients had to be held because their result cannot be recorded.
+/// Commits `reports`. A sent message whose result is not committed would be sent again, so this
+/// keeps retrying while this node is responsible for the partition. Returns false if it no longer
+/// is, or if recipients had to be put on hold because their result cannot be committed.
 pub(crate) async fn settle(env: &Environment, term: u64, reports: Vec<Report>) -> bool {
     let parts: Vec<Report> = reports.into_iter().flat_map(split_report).collect();
     record_all(env, term, parts.into_iter()).await
 }
 
-/// The same for the results of an attempt. If they are large, the caller must keep polling this
-/// future, because it holds a permit that others wait for.
+/// Like `commit_reports`, for the results of an attempt. If they are large, the caller must keep
+/// polling this future, because it holds a permit that other tasks wait for.
 pub(crate) async fn settle_results(env: &Environment, term: u64, results: Results<'_>) -> bool {
     let group = results.locator().group;
     let _permit = if results.is_large() { env.large_reports.permit(group).await } else { None };
@@ -74,7 +76,7 @@ async fn record_all(env: &Environment, term: u64, reports: impl Iterator<Item = 
     is_complete
 }
 
-/// Repeats `propose` as long as it fails for lack of a leader and this node is responsible.
+/// Retries `propose` while it fails for lack of a leader and this node is still responsible.
 pub(crate) async fn until_recorded<'a>(
     env: &Environment,
     group: GroupId,

@@ -1,5 +1,6 @@
-//! A transaction between its final dot and its report. From the one to the other only this session
-//! knows whether the server took the message: others remember that there is something to know.
+//! In-doubt tracking for a transaction between its final dot and the commit of its result. In that
+//! window only this session knows whether the server accepted the message; the tracker records that
+//! a result is outstanding.
 
 use std::sync::Arc;
 
@@ -10,7 +11,8 @@ use convoy_state::model::FinalDot;
 use crate::session::Spec;
 use crate::session::send::prepare::Loaded;
 
-/// Dropped without being settled, its result will never be known.
+/// Marks a transaction as in doubt. If the guard is dropped without being resolved, the result is
+/// recorded as unknown.
 pub(crate) struct Doubt {
     doubts: Arc<dyn Doubts>,
     ticket: Ticket,
@@ -18,7 +20,7 @@ pub(crate) struct Doubt {
 }
 
 impl Doubt {
-    /// The final dot comes next.
+    /// Marks the transaction as in doubt. Call this just before the final dot is sent.
     pub(crate) fn begin(spec: &Spec, term: u64, loaded: &Loaded) -> Self {
         let recipients = loaded.waiting.iter().map(|w| (w.recipient, w.attempts)).collect();
         let locator = loaded.stored.locator;
@@ -28,7 +30,7 @@ impl Doubt {
         Self { doubts, ticket, known: false }
     }
 
-    /// What became of it is on record.
+    /// Ends the in-doubt state after the result has been committed.
     pub(crate) fn settled(mut self) {
         self.known = true;
     }

@@ -1,4 +1,4 @@
-//! What operators hear of a message that was tried: events of its queue, and a line in the log.
+//! Reports a delivery attempt to operators, as queue events and as a log line.
 
 use convoy_base::clock::Timestamp;
 use convoy_message::{Class, Envelope, Outcome};
@@ -9,8 +9,8 @@ use crate::outcome::results::Results;
 use crate::session::Spec;
 use crate::session::send::prepare::Loaded;
 
-/// Recipients that were not delivered are events of their queue. One of a message is enough, unless
-/// `track-recipient-events` asks for them.
+/// Records undelivered recipients as queue events: one per message, or more with
+/// `track-recipient-events`.
 pub(crate) fn refusals(spec: &Spec, results: &Results<'_>, loaded: &Loaded) {
     let most = if spec.settings.events.tracks_recipients { RECIPIENT_EVENTS_MAX } else { 1 };
     let refused = results.remaining().filter(|result| result.outcome.class != Class::Delivered);
@@ -23,7 +23,7 @@ pub(crate) fn refusals(spec: &Spec, results: &Results<'_>, loaded: &Loaded) {
     }
 }
 
-/// The line for `log-messages`.
+/// Formats the log line for `log-messages`.
 pub(crate) fn line(spec: &Spec, results: &Results<'_>, loaded: &Loaded) -> String {
     let Envelope { id, sender, recipients, size_bytes, .. } = &loaded.stored.envelope;
     let first = results.remaining().next().map(|result| usize::from(result.recipient));
@@ -40,9 +40,9 @@ pub(crate) fn line(spec: &Spec, results: &Results<'_>, loaded: &Loaded) -> Strin
     )
 }
 
-/// How many recipients ended how.
+/// Summarises how many recipients were delivered, bounced and deferred.
 fn summary(classes: impl Iterator<Item = Class>) -> String {
-    let mut counts = [(0, "delivered"), (0, "bounced"), (0, "to be tried again")];
+    let mut counts = [(0, "delivered"), (0, "bounced"), (0, "deferred")];
     for class in classes {
         let place = match class {
             Class::Delivered => 0,
@@ -60,12 +60,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outcomes_are_counted_and_what_there_was_none_of_is_left_out() {
+    fn the_summary_counts_outcomes_and_omits_zero_counts() {
         use Class::{Bounced, Deferred, Delivered};
         for (classes, expected) in [
             (&[Delivered][..], "1 delivered"),
-            (&[Deferred, Bounced, Deferred], "1 bounced, 2 to be tried again"),
-            (&[Bounced, Delivered, Deferred], "1 delivered, 1 bounced, 1 to be tried again"),
+            (&[Deferred, Bounced, Deferred], "1 bounced, 2 deferred"),
+            (&[Bounced, Delivered, Deferred], "1 delivered, 1 bounced, 1 deferred"),
         ] {
             assert_eq!(summary(classes.iter().copied()), expected);
         }

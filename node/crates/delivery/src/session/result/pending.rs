@@ -1,7 +1,8 @@
-//! Results of messages that were delivered, on their way to the record while the session goes on.
+//! Commits the results of delivered messages in the background while the session sends the next
+//! message.
 //!
-//! The end of a message waits until no more than one result before it is still on its way: so many
-//! transactions per connection are in doubt after a crash, and may be repeated.
+//! A message's final dot waits until at most one earlier result is uncommitted. That bounds the
+//! transactions per connection that are in doubt after a crash and may be delivered twice.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -21,12 +22,12 @@ use crate::session::Spec;
 use crate::session::send::prepare::Loaded;
 use crate::session::send::transfer::report;
 
-/// Transactions of a connection between final dot and record. With one, a connection to a server
-/// nearby would mostly wait for this node's own disk; to others the record is there before the next
-/// message ends.
+/// Maximum transactions per connection between final dot and commit. With only one, a connection to
+/// a nearby server would mostly wait for this node's disk; with distant servers the commit finishes
+/// before the next message ends.
 pub(crate) const IN_DOUBT: usize = 2;
 
-/// What is known of a transaction, and held until others may know it.
+/// The result of a transaction, with the claims and guards that must be held until it is committed.
 pub(crate) struct Result {
     pub(crate) batch: Batch,
     pub(crate) under_way: UnderWay,
@@ -37,7 +38,7 @@ pub(crate) struct Result {
 }
 
 impl Result {
-    /// Records it. Dropped before its end, nobody hears of the result.
+    /// Commits the result. If the future is dropped early, the result is lost.
     pub(crate) async fn record(self, spec: &Spec) -> BatchEnd {
         let Self { batch, under_way, loaded, path, outcomes, doubt } = self;
         let end = report(spec, &batch, &loaded, &path, outcomes).await;
@@ -51,23 +52,23 @@ impl Result {
     }
 }
 
-/// Results that are being recorded, the oldest first.
+/// The results that are being committed, oldest first.
 #[derive(Default)]
 pub(crate) struct Recordings<'a> {
     under_way: VecDeque<MaybeDone<BoxFuture<'a, BatchEnd>>>,
 }
 
 impl<'a> Recordings<'a> {
-    /// Hands a result to the queue.
+    /// Starts committing a result.
     pub(crate) async fn begin(&mut self, spec: &'a Spec, result: Result) {
         let recording: BoxFuture<'a, _> = Box::pin(result.record(spec));
         let mut recording = maybe_done(recording);
-        // What is handed over now goes its way without being looked at.
+        // Poll once to submit the proposal, which then proceeds without further polling.
         poll_fn(|cx| Poll::Ready(Pin::new(&mut recording).poll(cx).is_ready())).await;
         self.under_way.push_back(recording);
     }
 
-    /// Goes on with all of them, while something else is waited for. Does not resolve.
+    /// Drives all pending commits. Never resolves; for use in `select!`.
     pub(crate) async fn go_on(&mut self) {
         poll_fn(|cx| {
             self.poll_all(cx);
@@ -76,7 +77,7 @@ impl<'a> Recordings<'a> {
         .await
     }
 
-    /// Goes on with all of them while `work` waits.
+    /// Awaits `work`, driving the pending commits while it waits.
     pub(crate) async fn beside<T>(&mut self, mut work: Pin<&mut impl Future<Output = T>>) -> T {
         poll_fn(|cx| {
             let polled = work.as_mut().poll(cx);
@@ -94,7 +95,7 @@ impl<'a> Recordings<'a> {
         }
     }
 
-    /// Waits until another message may end.
+    /// Waits until few enough results are uncommitted that another final dot may be sent.
     pub(crate) async fn room(&mut self) -> BatchEnd {
         while self.under_way.len() >= IN_DOUBT {
             if self.next().await == BatchEnd::Lost {
@@ -104,8 +105,8 @@ impl<'a> Recordings<'a> {
         BatchEnd::Reported { later: None }
     }
 
-    /// Waits until the oldest is on record, or cannot be recorded by this node any more. Does not
-    /// resolve when there is none.
+    /// Waits until the oldest result is committed, or can no longer be committed by this node.
+    /// Never resolves if there is none.
     pub(crate) async fn next(&mut self) -> BatchEnd {
         let end = poll_fn(|cx| {
             self.poll_all(cx);
@@ -119,7 +120,7 @@ impl<'a> Recordings<'a> {
         end
     }
 
-    /// Waits for all of them; false when one could not be recorded.
+    /// Waits for all pending commits. Returns false if any of them failed.
     pub(crate) async fn all(&mut self) -> bool {
         let mut known = true;
         while !self.under_way.is_empty() {

@@ -1,4 +1,4 @@
-//! Records the results of a batch, and counts them for operators.
+//! Commits the results of a batch and updates the delivery statistics.
 
 use convoy_base::clock::Timestamp;
 use convoy_config::DomainSettings;
@@ -17,7 +17,7 @@ use crate::outcome::results::Results;
 use crate::session::Spec;
 use crate::session::send::prepare::Loaded;
 
-/// Builds and records the results of a batch.
+/// Builds and commits the results of a batch.
 pub(crate) async fn report(
     spec: &Spec,
     batch: &Batch,

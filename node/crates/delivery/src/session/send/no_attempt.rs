@@ -1,5 +1,5 @@
-//! Mail that is not sent, or not now: recipients who bounce without an attempt, and messages whose
-//! schedule allows none.
+//! Handles mail that gets no delivery attempt: suppressed or malformed recipients, which bounce,
+//! and messages that are outside their schedule.
 
 use convoy_base::clock::Timestamp;
 use convoy_config::model::pseudo_queues::Aside;
@@ -15,7 +15,7 @@ use crate::outcome::record::Path;
 use crate::session::Spec;
 use crate::session::result::commit::settle;
 
-/// Does what the name of the queue says, which is one that sends nothing.
+/// Processes a batch from a pseudo-queue, whose name determines the action.
 pub(crate) async fn decide(spec: &Spec, batch: &Batch, mut loaded: Loaded) -> BatchEnd {
     for waiting in &loaded.waiting {
         let number = usize::from(waiting.recipient);
@@ -32,8 +32,8 @@ pub(crate) async fn decide(spec: &Spec, batch: &Batch, mut loaded: Loaded) -> Ba
     bounce(spec, batch, &loaded, outcomes).await
 }
 
-/// Gives a recipient the queue that it would have had otherwise: rows tell it, and mail that may be
-/// sent goes on there.
+/// Sets a recipient's queue to the regular one for its domain. Accounting records show that queue,
+/// and scheduled mail moves to it.
 fn call_home(spec: &Spec, Recipient { address, queue, .. }: &mut Recipient) {
     if !address.is_malformed() {
         let domain = address.domain_key();
@@ -41,7 +41,7 @@ fn call_home(spec: &Spec, Recipient { address, queue, .. }: &mut Recipient) {
     }
 }
 
-/// The recipients are told as if a server had refused them.
+/// Builds bounce outcomes that look like a server's 550 reply.
 fn refusals(loaded: &Loaded, status: Status, why: &str) -> Vec<Outcome> {
     let refusal = |waiting: &Waiting| {
         let recipient = &loaded.stored.envelope.recipients[usize::from(waiting.recipient)];
@@ -56,13 +56,14 @@ async fn bounce(spec: &Spec, batch: &Batch, loaded: &Loaded, outcomes: Vec<Outco
     transfer::report(spec, batch, loaded, &Path::default(), all).await
 }
 
-/// May the message be sent now?
+/// Whether the message's schedule allows it to be sent now.
 pub(crate) fn has_its_turn(envelope: &Envelope) -> bool {
     let schedule = envelope.schedule.as_ref();
     schedule.is_none_or(|schedule| schedule.turn(Timestamp::now()) == Turn::Now)
 }
 
-/// What becomes of a message that must not be sent now. None for all others.
+/// Reschedules or bounces a message that is outside its schedule. Returns `None` if the message may
+/// be sent now.
 pub(crate) async fn put_off(spec: &Spec, batch: &Batch, loaded: &Loaded) -> Option<BatchEnd> {
     if has_its_turn(&loaded.stored.envelope) {
         return None;
@@ -70,7 +71,7 @@ pub(crate) async fn put_off(spec: &Spec, batch: &Batch, loaded: &Loaded) -> Opti
     Some(Box::pin(go_by_schedule(spec, batch, loaded)).await)
 }
 
-/// Lets a message wait until it may be sent, or bounces it when it never will be.
+/// Defers a message until its schedule allows delivery, or bounces it if the schedule has ended.
 async fn go_by_schedule(spec: &Spec, batch: &Batch, loaded: &Loaded) -> BatchEnd {
     let now = Timestamp::now();
     let schedule = loaded.stored.envelope.schedule.as_ref();
@@ -104,7 +105,7 @@ fn waits(spec: &Spec, loaded: &Loaded, waiting: &Waiting, due: Timestamp) -> Rec
     let new = || classify::own(Class::Deferred, Status(4, 0, 0), "it waits for its schedule");
     RecipientResult {
         recipient: waiting.recipient,
-        // Nothing was tried, so what is known of it stays.
+        // No attempt was made, so keep the last outcome.
         outcome: waiting.last.clone().unwrap_or_else(new),
         next_due: due,
         counts_as_attempt: false,

@@ -1,29 +1,30 @@
-//! The messages of a session: what its destination has given it, and the one that has begun already.
+//! The input of a session: the batches assigned by its destination, and the prefetched next
+//! message.
 
 use tokio::sync::mpsc;
 
 use super::prepare::Prepared;
 use crate::destination::cursor::Batch;
 
-/// A message that is to be sent next.
+/// The next message to send.
 pub(crate) enum Given {
-    /// Nothing was done for it yet.
+    /// A batch that has not been loaded yet.
     Batch(Batch),
     Prepared(Box<Prepared>),
 }
 
-/// Where the messages of a session come from.
+/// The source of a session's messages.
 #[derive(Default)]
 pub(crate) struct Supply<'q> {
-    /// None for a session that has one message.
+    /// The channel from the destination, or `None` for a session that sends a single message.
     pub(crate) assignments: Option<&'q mut mpsc::Receiver<Batch>>,
-    /// What was taken while the message before it ended.
+    /// The message that was prefetched while the previous one was finishing.
     pub(crate) next: Option<Given>,
 }
 
 impl Supply<'_> {
-    /// Waits for the next message. None when there will be no more. Nothing is lost when the future is
-    /// dropped.
+    /// Waits for the next message, or returns `None` if there will be no more. This method is
+    /// cancel safe.
     pub(crate) async fn wait(&mut self) -> Option<Given> {
         if let Some(next) = self.next.take() {
             return Some(next);
@@ -31,12 +32,12 @@ impl Supply<'_> {
         self.assignments.as_mut()?.recv().await.map(Given::Batch)
     }
 
-    /// A message that is there already.
+    /// Returns a batch that is already waiting, without blocking.
     pub(crate) fn waiting(&mut self) -> Option<Batch> {
         self.assignments.as_mut()?.try_recv().ok()
     }
 
-    /// Takes no more, and gives back what it has.
+    /// Closes the channel and drops all pending batches, releasing their claims.
     pub(crate) fn close(&mut self) {
         self.next = None;
         if let Some(assignments) = &mut self.assignments {

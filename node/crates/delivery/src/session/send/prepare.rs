@@ -1,4 +1,5 @@
-//! From a batch to a message that may begin: loaded, signed, and counted as under way.
+//! Prepares a batch for sending: loads the message, signs it and registers the transaction as in
+//! flight.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,24 +30,26 @@ use crate::session::connect::hosts::{Link, Purpose};
 use crate::session::result::record::report_fault;
 use crate::session::{Spec, rollup};
 
-/// How long a session waits for room for a long message. Its server waits meanwhile, too.
+/// How long a session waits for memory for a large message. The connection to the server is idle
+/// during that time.
 const ROOM_PATIENCE: Duration = Duration::from_secs(30);
-/// The end of a batch whose message is finished.
+/// The result for a batch whose message is no longer in the queue.
 const GONE: BatchEnd = BatchEnd::Reported { later: None };
 
-/// A batch with what it is about.
+/// The message and the recipients of a batch, loaded from the store.
 pub(crate) struct Loaded {
     pub(crate) stored: Stored,
     pub(crate) waiting: Vec<Waiting>,
-    /// Fields that this attempt puts before the message: its signatures.
+    /// Header fields that this attempt prepends to the message: its DKIM signatures.
     pub(crate) head: Bytes,
     /// The message as it is stored.
     pub(crate) body: Bytes,
-    /// What it is sent with in the place of its own header section.
+    /// The rewritten header section, if it differs from the stored one.
     pub(crate) section: Option<Section>,
-    /// Some of its recipients need another connection: these are left to it.
+    /// Whether some recipients of the batch were left out because they need a different connection.
     pub(crate) is_part: bool,
-    /// What its domain asks of encryption, where the connection was opened for another one.
+    /// The TLS policy inputs of the message's domain, if the connection may have been opened for
+    /// another domain.
     pub(crate) situation: Option<Situation>,
 }
 
@@ -59,8 +62,8 @@ impl Loaded {
         self.waiting.iter().any(|waiting| waiting.unknown.is_some())
     }
 
-    /// The message as it is sent, without signatures, in two pieces. The first one is whole lines, and
-    /// mostly empty.
+    /// The message as it is sent, without signatures, in two parts. The first is the rewritten
+    /// header section, which consists of whole lines and is usually empty.
     pub(crate) fn pieces(&self) -> (Bytes, Bytes) {
         match &self.section {
             Some(Section { text, rest }) => (text.clone(), self.body.slice(*rest..)),
@@ -69,8 +72,9 @@ impl Loaded {
     }
 }
 
-/// Loads what of a batch is still to be done; or says why there is nothing to do. It is not tried
-/// when no room for a long message comes in time.
+/// Loads the message and the batch's pending recipients, or returns how the batch ended if there is
+/// nothing to send. The result is `NotTried` if memory for a large message is not available in
+/// time.
 pub(crate) async fn load(spec: &Spec, batch: &Batch) -> Result<Loaded, BatchEnd> {
     let locator = batch.claim.locator;
     let Whole { stored, body } = match at_once(spec, locator).await? {
@@ -80,7 +84,7 @@ pub(crate) async fn load(spec: &Spec, batch: &Batch) -> Result<Loaded, BatchEnd>
         whole => whole,
     };
     let Some(body) = body else {
-        // No fault is known if the body was repaired just now; the next look finds it.
+        // No error is recorded if the body has just been repaired; the next attempt will read it.
         let fault = spec.env.work.body_fault(locator).unwrap_or(BodyFault::Unavailable);
         let loaded = select(spec, batch, stored, Bytes::new())?;
         return Err(Box::pin(report_fault(spec, batch, &loaded, fault)).await);
@@ -92,14 +96,15 @@ pub(crate) async fn load(spec: &Spec, batch: &Batch) -> Result<Loaded, BatchEnd>
     Ok(loaded)
 }
 
-/// The same for a session that has another message: it must not wait for room, or for the queue.
+/// Loads a batch for prefetching. The session still holds another message, so this never waits for
+/// memory or for a commit.
 pub(crate) async fn load_ahead(spec: &Spec, batch: &Batch) -> Result<Loaded, BatchEnd> {
     let Whole { stored, body } = at_once(spec, batch.claim.locator).await?;
     let loaded = select(spec, batch, stored, body.ok_or(BatchEnd::NotTried)?)?;
     if loaded.has_unknown() { Err(BatchEnd::NotTried) } else { Ok(loaded) }
 }
 
-/// Holds the recipients that were sent too often without a recorded result, and leaves them out.
+/// Puts recipients with too many unknown results on hold and removes them from the batch.
 async fn hold_repeated(spec: &Spec, batch: &Batch, loaded: &mut Loaded) -> Result<(), BatchEnd> {
     let (locator, id) = (loaded.stored.locator, loaded.stored.envelope.id);
     let repeated: Vec<Waiting>;
@@ -112,7 +117,8 @@ async fn hold_repeated(spec: &Spec, batch: &Batch, loaded: &mut Loaded) -> Resul
     if loaded.waiting.is_empty() { Err(GONE) } else { Ok(()) }
 }
 
-/// A message, with its bytes if they are few, or in memory and have room there.
+/// Loads a message without waiting for memory. The body is included if it is small, or if it is
+/// cached and fits the budget.
 async fn at_once(spec: &Spec, locator: Locator) -> Result<Whole, BatchEnd> {
     let mut whole = spec.env.work.whole(locator, SHORT_BYTES).await.ok_or(GONE)?;
     if whole.stored.envelope.size_bytes > SHORT_BYTES {
@@ -121,7 +127,7 @@ async fn at_once(spec: &Spec, locator: Locator) -> Result<Whole, BatchEnd> {
     Ok(whole)
 }
 
-/// A long message, when there is room for it; without its body if that cannot be read.
+/// Waits for memory and loads a large message. The body is `None` if it cannot be read.
 async fn in_turn(spec: &Spec, locator: Locator, size_bytes: u64) -> Result<Whole, BatchEnd> {
     let read = async || spec.env.work.body(locator).await;
     let body = tokio::select! {
@@ -130,19 +136,19 @@ async fn in_turn(spec: &Spec, locator: Locator, size_bytes: u64) -> Result<Whole
         () = spec.env.stopped() => return Err(BatchEnd::NotTried),
         () = spec.permit.recalled() => return Err(BatchEnd::NotTried),
         () = tokio::time::sleep(ROOM_PATIENCE) => {
-            let text = "large messages wait for each other: max-bytes-in-delivery is in use";
+            let text = "large messages wait for each other: max-bytes-in-delivery is exhausted";
             spec.env.board.event(&spec.queue, EventKind::Queue, Timestamp::now(), text);
             return Err(BatchEnd::NotTried);
         }
     };
-    // An operator may have paused the queue meanwhile, or deleted or held recipients.
+    // During the wait, an operator may have paused the queue, or deleted or held recipients.
     if spec.is_paused() {
         return Err(BatchEnd::NotTried);
     }
     Ok(Whole { stored: spec.env.work.load(locator).await.ok_or(GONE)?, body })
 }
 
-/// Those of a message's recipients that this batch is to try now.
+/// Selects the recipients that this batch should try now, and rewrites the message for sending.
 fn select(spec: &Spec, batch: &Batch, mut stored: Stored, body: Bytes) -> Result<Loaded, BatchEnd> {
     let paused = stored
         .envelope
@@ -158,7 +164,7 @@ fn select(spec: &Spec, batch: &Batch, mut stored: Stored, body: Bytes) -> Result
             && batch.claim.recipients.contains(&waiting.recipient)
             && recipient.is_some_and(|recipient| recipient.queue == spec.queue)
     };
-    // An attempt that ended while the queue was read may have put some off.
+    // An attempt that finished while the queue was being read may have deferred some recipients.
     let now = Timestamp::now();
     let (waiting, later): (Vec<_>, Vec<_>) =
         stored.waiting.iter().filter(|w| wanted(w)).cloned().partition(|w| w.due <= now);
@@ -174,8 +180,8 @@ fn select(spec: &Spec, batch: &Batch, mut stored: Stored, body: Bytes) -> Result
     Ok(Loaded { stored, waiting, head, body, section, is_part, situation })
 }
 
-/// What a message is given on its way out is said by the settings as they are now: a session may be
-/// older.
+/// The current configuration and queue settings. Rewriting and signing use these, even if the
+/// session started under older ones.
 fn settings_now(spec: &Spec) -> (Arc<Config>, Arc<DomainSettings>) {
     let config = spec.env.config.load_full();
     let settings = if Arc::ptr_eq(&config, &spec.config) {
@@ -186,16 +192,16 @@ fn settings_now(spec: &Spec) -> (Arc<Config>, Arc<DomainSettings>) {
     (config, settings)
 }
 
-/// A message that is loaded and signed, and may begin.
+/// A message that is loaded, signed and ready to send.
 pub(crate) struct Prepared {
     pub(crate) batch: Batch,
     pub(crate) under_way: UnderWay,
     pub(crate) loaded: Loaded,
-    /// Its first commands went out behind the end of the message before it.
+    /// Whether its first commands were already pipelined after the previous message's final dot.
     pub(crate) has_begun: bool,
 }
 
-/// The message as the protocol sends it.
+/// Builds the SMTP transaction for the message.
 pub(crate) fn transaction(loaded: &Loaded) -> Transaction {
     let envelope = &loaded.stored.envelope;
     let rcpt = |waiting: &Waiting| {
@@ -224,7 +230,7 @@ pub(crate) fn transaction(loaded: &Loaded) -> Transaction {
     }
 }
 
-/// The signatures of the message.
+/// Computes the message's DKIM signatures.
 async fn sign(spec: &Spec, loaded: &Loaded) -> Signatures {
     let (config, settings) = settings_now(spec);
     let letter = Letter {
@@ -243,7 +249,7 @@ fn must_leave(spec: &Spec, link: &Link) -> bool {
     spec.permit.stage() > Stage::Stay || spec.is_restrained() || is_disabled(spec, link)
 }
 
-/// Makes a message ready to begin over this session, or over one that is fit for it.
+/// Prepares a message for sending, reconnecting first if the current connection cannot carry it.
 pub(crate) async fn prepare(
     spec: &Spec,
     link: &mut Link,
@@ -256,7 +262,7 @@ pub(crate) async fn prepare(
     }
     let mut loaded = match load(spec, &batch).await {
         Err(BatchEnd::NotTried) => return Err(leave),
-        // It may have waited for room.
+        // Check again, because loading a large message may have waited for memory.
         Ok(loaded) if loaded.is_long() && must_leave(spec, link) => return Err(leave),
         loaded => loaded.map_err(ready)?,
     };
@@ -264,7 +270,7 @@ pub(crate) async fn prepare(
         return Err(ready(end));
     }
     let require = loaded.stored.envelope.require_tls;
-    // Before the transaction begins, which a hand-over would wait for.
+    // Reconnect before the transaction begins, so that a leadership transfer does not wait for it.
     if spec.is_shared {
         Box::pin(rollup::fit(spec, link, &mut batch, &mut loaded)).await?;
     } else if link.protection.carries(require).is_err() {
@@ -273,7 +279,7 @@ pub(crate) async fn prepare(
     if spec.settings.check_spf_outbound {
         let refused = spf_check::refused(spec, &batch, &loaded, link.source, &link.path);
         if let Some(end) = Box::pin(refused).await {
-            // The others are still due.
+            // Recipients that were left out of the batch are still due.
             let left = loaded.is_part && end != BatchEnd::Lost;
             return Err(ready(if left { BatchEnd::NotTried } else { end }));
         }
@@ -281,8 +287,8 @@ pub(crate) async fn prepare(
     take_up(spec, &link.driver.dialogue, batch, loaded).await.map_err(|_| ready(BatchEnd::Lost))
 }
 
-/// Signs a message, and counts its transaction as begun. The batch comes back when this node must not
-/// begin it.
+/// Signs a message and registers its transaction as in flight. Returns the batch as an error if
+/// this node may not begin it.
 pub(crate) async fn take_up(
     spec: &Spec,
     dialogue: &Dialogue,

@@ -1,5 +1,6 @@
-//! A message that needs more protection than the session has (RFC 8689), or another host: it gets a
-//! session of its own, which takes the place of the one that there is. Others that it does for follow.
+//! Reconnects when the current connection cannot carry a message, because the message needs
+//! REQUIRETLS (RFC 8689) or another host. The new connection replaces the old one and is reused for
+//! later messages that it suits.
 
 use convoy_base::clock::Timestamp;
 
@@ -13,11 +14,12 @@ use crate::outcome::record::Path;
 use crate::session::connect::hosts::{self, Link, Purpose, Unopened};
 use crate::session::{Spec, rollup};
 
-/// Ends the session and opens one that is fit for the message.
+/// Closes the connection and opens one that can carry the message.
 ///
 /// # Errors
 ///
-/// What became of the message when there is none: it waits, or it goes back to its sender.
+/// If no connection can be opened, returns the result of the batch: the message is deferred or
+/// bounced.
 pub(crate) async fn move_to(
     spec: &Spec,
     link: &mut Link,
@@ -26,8 +28,8 @@ pub(crate) async fn move_to(
     purpose: Purpose<'_>,
 ) -> Result<(), Transferred> {
     let why = match purpose.domain {
-        Some(domain) => format!("it does not do for {domain}"),
-        None => "a message requires TLS that is proved".to_owned(),
+        Some(domain) => format!("the connection cannot carry mail for {domain}"),
+        None => "a message requires authenticated TLS".to_owned(),
     };
     link.driver.dialogue.say(About::Tls, &format!("tls:leaving {}: {why}", link.mta));
     link.driver.quit().await;
@@ -50,7 +52,7 @@ pub(crate) async fn move_to(
     Err(Transferred { result, after: After::Closed })
 }
 
-/// Records that no connection came about for a message: it waits, or it goes back to its sender.
+/// Defers or bounces a message for which no connection could be opened.
 pub(crate) async fn unreached(
     spec: &Spec,
     batch: &Batch,

@@ -1,4 +1,5 @@
-//! `check-spf-outbound`: a message goes only from an address from which its sender's domain allows mail.
+//! `check-spf-outbound`: sends a message only from a source address that the SPF policy of its
+//! sender's domain allows.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -17,11 +18,11 @@ use crate::outcome::record::Path;
 use crate::route::plan;
 use crate::session::Spec;
 
-/// A check that takes longer ends in a temporary error (RFC 7208 4.6.4).
+/// An SPF check that takes longer than this is a `temperror` (RFC 7208 4.6.4).
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Records what becomes of a message that must not go from `source`; none for all others. Mail without
-/// a sender is not looked at: most of it is notices of this server.
+/// Checks SPF for sending from `source`. If the check does not pass, defers or bounces the message;
+/// otherwise returns `None`. Mail with a null sender, mostly this server's DSNs, is not checked.
 pub(crate) async fn refused(
     spec: &Spec,
     batch: &Batch,
@@ -43,7 +44,7 @@ pub(crate) async fn refused(
     Some(transfer::report(spec, batch, loaded, path, all).await)
 }
 
-/// The DNS for a policy.
+/// Adapts the resolver for SPF evaluation.
 struct Dns<'a>(&'a dyn Resolve);
 
 impl Ask for Dns<'_> {
@@ -61,8 +62,8 @@ impl Ask for Dns<'_> {
     }
 }
 
-/// What becomes of a message; none when it may go. Whoever asks for the check wants no mail out that
-/// receivers cannot prove, so that a domain without a policy does not pass.
+/// The outcome for an SPF result, or `None` if the message may be sent. The check exists to stop
+/// mail that receivers cannot authenticate, so a domain without a policy does not pass.
 fn outcome(judgement: &Judgement, domain: &str, source: IpAddr) -> Option<Outcome> {
     let Judgement { verdict, reason } = judgement;
     let (class, status) = match verdict {
@@ -85,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_passes_may_go() {
+    fn only_an_spf_pass_allows_sending() {
         let source = IpAddr::from([192, 0, 2, 1]);
         for (judgement, expected) in [
             (Verdict::Pass.into(), None),

@@ -1,5 +1,5 @@
-//! Messages with `TLS-Required: no` (RFC 8689 3) in a queue that waits because of what the recipient's
-//! domain asks of encryption: they go all the same, over a session of their own.
+//! Sends messages with `TLS-Required: no` (RFC 8689 3) over a separate connection while their queue
+//! is blocked by the recipient domain's TLS policy.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,22 +18,23 @@ use crate::session::Spec;
 use crate::session::connect::hosts::{self, Link, Purpose};
 use crate::session::result::pending::Recordings;
 
-/// A message may be in somebody's hands for a moment: the queue is gone through for old ones, too.
+/// Interval between attempts to claim a message. Another task, such as the expiry sweep, may hold
+/// it briefly.
 const TAKEN_FOR: Duration = Duration::from_millis(20);
-/// After so many looks it is somebody else's.
+/// After this many failed claim attempts, the message is left to the task that holds it.
 const LOOKS_MAX: usize = 100;
 
-/// What became of a message.
+/// The result of trying to send one message.
 enum Sent {
-    /// The queue knows its results.
+    /// Its results were committed.
     Reported,
-    /// It waits for the next attempt.
+    /// The message was not sent and waits for the next attempt.
     Left,
-    /// The same, and so do all others.
+    /// The message was not sent, and no further message can be sent for now.
     Over,
 }
 
-/// Sends them all, those included that come meanwhile.
+/// Sends all of the queue's `TLS-Required: no` messages, including those that arrive meanwhile.
 pub(crate) async fn deliver(spec: &Spec) {
     spec.env.held_up.put(&spec.queue);
     let (mut link, mut left) = (None, BTreeMap::new());
@@ -51,7 +52,8 @@ pub(crate) async fn deliver(spec: &Spec) {
     }
 }
 
-/// False when no more can be sent for now. `left` gets the first due time of what was not sent.
+/// Sends the messages in `found`. Returns false if no more can be sent for now. `left` receives the
+/// earliest due time of the unsent messages in each partition.
 async fn send_all(
     spec: &Spec,
     link: &mut Option<Link>,
@@ -70,7 +72,7 @@ async fn send_all(
     !is_over
 }
 
-/// Sends one, over the session that there is or a new one.
+/// Sends one message, reusing the open connection if there is one.
 async fn send(spec: &Spec, kept: &mut Option<Link>, message: &Exempt) -> Sent {
     let purpose = Purpose::messages(RequireTls::NotRequired);
     loop {
@@ -78,7 +80,7 @@ async fn send(spec: &Spec, kept: &mut Option<Link>, message: &Exempt) -> Sent {
         let was_kept = kept.is_some();
         let mut link = match kept.take() {
             Some(link) => link,
-            // The destination has heard already why the queue waits.
+            // A failure needs no report: the destination already knows why the queue is deferred.
             None => match Box::pin(hosts::open(spec, purpose)).await {
                 Ok((link, _)) => link,
                 Err(_) => return Sent::Over,
@@ -102,15 +104,15 @@ async fn send(spec: &Spec, kept: &mut Option<Link>, message: &Exempt) -> Sent {
         match result {
             BatchEnd::Reported { .. } => return Sent::Reported,
             BatchEnd::SetAside => return Sent::Left,
-            // Some recipients are for another transaction, or the server has ended a connection that
-            // was good for the messages before.
+            // Try again if some recipients need another transaction, or if the server closed a
+            // reused connection.
             BatchEnd::NotTried if is_ready || (was_kept && matches!(after, After::Closed)) => {}
             BatchEnd::NotTried | BatchEnd::Lost => return Sent::Over,
         }
     }
 }
 
-/// Takes a message over; none when somebody else keeps it.
+/// Claims a message, retrying briefly. Returns `None` if another task keeps holding it.
 async fn claim(spec: &Spec, message: &Exempt) -> Option<Claim> {
     for _ in 0..LOOKS_MAX {
         let recipients = message.recipients.iter().copied();

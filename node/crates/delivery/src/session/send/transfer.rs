@@ -1,4 +1,4 @@
-//! One message over an open session: send, report.
+//! Sends one message over an open connection and commits its result.
 
 use std::borrow::Cow;
 use std::pin::pin;
@@ -27,17 +27,17 @@ use crate::session::result::pending::{self, Recordings};
 pub(crate) use crate::session::result::record::report;
 use crate::session::{Spec, rollup};
 
-/// A message that has begun does not wait longer for the record of the one before it.
+/// How long a pipelined message may wait for the previous message's result to be committed.
 const HELD_UP_MAX: Duration = Duration::from_secs(10);
 
-/// What the session is good for after a batch.
+/// What the session does after a batch.
 pub(crate) enum After {
     Ready,
     Quit,
     Closed,
     HostUnavailable(QueueFailure),
-    /// Something concerns the whole queue: a reply that asked for it, or a server that left before it
-    /// was given any message.
+    /// The whole queue has failed: a reply pattern requested it, or the server disconnected before
+    /// any message was started.
     Ordered(QueueFailure),
 }
 
@@ -48,14 +48,15 @@ pub(crate) struct Transferred {
 
 /// How a transaction ended.
 enum Course {
-    /// The machine has verdicts, and is ready for more or not.
+    /// The SMTP client has a result for each recipient, plus the failure if the connection is no
+    /// longer usable.
     Verdicts(Vec<Verdict>, Option<Failure>),
-    /// This node lost the right to send in the middle.
+    /// This node lost the right to send during the transaction.
     Lost,
 }
 
-/// Sends a message and reports it. When all is well, its result may still be on its way to the record
-/// afterwards, in `recordings`, and the next message may have begun, in `supply`.
+/// Sends a message and commits its result. On success the commit may still be pending in
+/// `recordings` when this returns, and the next message may already be pipelined in `supply`.
 pub(crate) async fn transfer<'a>(
     spec: &'a Spec,
     link: &mut Link,
@@ -66,7 +67,8 @@ pub(crate) async fn transfer<'a>(
     let prepared = match given {
         Given::Prepared(prepared) => *prepared,
         Given::Batch(batch) => {
-            // Earlier messages may hold the room that this one waits for.
+            // Keep driving earlier commits, whose messages may hold the memory that this one is
+            // waiting for.
             match recordings.beside(pin!(prepare(spec, link, batch))).await {
                 Ok(prepared) => prepared,
                 Err(end) => return end,
@@ -79,8 +81,8 @@ pub(crate) async fn transfer<'a>(
     send(spec, link, prepared, supply, recordings).await
 }
 
-/// Makes the next message ready while this one is about to end, if there is one and the session will go
-/// on.
+/// Prefetches the next message just before the current one ends, if there is one and the session
+/// will continue.
 async fn look_ahead(spec: &Spec, link: &mut Link, supply: &mut Supply<'_>) {
     let recorded = BatchEnd::Reported { later: None };
     if ordered(link).is_some() || !matches!(after(spec, link, None, recorded), After::Ready) {
@@ -101,19 +103,20 @@ async fn look_ahead(spec: &Spec, link: &mut Link, supply: &mut Supply<'_>) {
                 Err(batch) => Given::Batch(batch),
             }
         }
-        // What is to be done with it is found out when it is its turn.
+        // The batch cannot be pipelined, so it is handled normally when it is reached.
         Ok(Some(_) | None) | Err(_) => Given::Batch(batch),
     });
 }
 
-/// Lets the next message begin behind the end of this one: each takes the time of one answer less.
+/// Pipelines the next message's commands after the final dot of the current one, saving one round
+/// trip per message.
 fn follow(link: &mut Link, supply: &mut Supply<'_>) {
     if let Some(Given::Prepared(next)) = &mut supply.next {
         next.has_begun = link.driver.client.follow(monotonic(), transaction(&next.loaded));
     }
 }
 
-/// Sends the rest of a message that has begun, and reports it.
+/// Sends the rest of a message that has been started, and commits its result.
 async fn send<'a>(
     spec: &'a Spec,
     link: &mut Link,
@@ -156,7 +159,8 @@ async fn send<'a>(
     }
     let outcomes = outcomes(spec, link, &verdicts);
     let some_left = outcomes.len() < verdicts.len() || loaded.is_part;
-    // A recording is not polled all the time, so it must not hold the permit of a large report.
+    // A background commit is not polled continuously, so it must not hold the permit of a large
+    // report.
     let is_small = || !is_large(&spec.config, &loaded.body, outcomes.len());
     if failure.is_none() && !some_left && is_plain(spec, link, &outcomes) && is_small() {
         let path = Arc::clone(&link.path);
@@ -182,7 +186,7 @@ async fn send<'a>(
     }
 }
 
-/// Was the message delivered to all, and does the session go on as if nothing had been?
+/// Whether the message was delivered to all recipients and the session can simply continue.
 fn is_plain(spec: &Spec, link: &Link, outcomes: &[(usize, Outcome, bool)]) -> bool {
     let recorded = BatchEnd::Reported { later: None };
     outcomes.iter().all(|(_, outcome, _)| outcome.class == Class::Delivered)
@@ -190,8 +194,9 @@ fn is_plain(spec: &Spec, link: &Link, outcomes: &[(usize, Outcome, bool)]) -> bo
         && matches!(after(spec, link, None, recorded), After::Ready)
 }
 
-/// Records a result. A connection whose place is wanted back ends meanwhile: while this node hears
-/// no majority, it takes long until a result is on record. True when it has ended.
+/// Commits a result. If the connection is preempted meanwhile, it is closed without waiting,
+/// because a commit can take a long time without a quorum. Also returns whether the connection was
+/// closed.
 async fn report_or_leave(
     spec: &Spec,
     link: &mut Link,
@@ -208,7 +213,8 @@ async fn report_or_leave(
             let (result, ()) = tokio::join!(reporting, driver.quit());
             (result, true)
         }
-        // It is not the server's fault if it ends the message that has begun.
+        // Close the connection before the server times out the pipelined message, which would be
+        // counted against the server.
         () = tokio::time::sleep(HELD_UP_MAX), if !driver.client.may_quit() => {
             driver.quit().await;
             (reporting.await, true)
@@ -216,14 +222,15 @@ async fn report_or_leave(
     }
 }
 
-/// The result of a final dot, if there was one, is on record or says nothing.
+/// Ends the in-doubt state, if a final dot was sent, because its result is committed or irrelevant.
 fn settle_doubt(doubt: Option<Doubt>) {
     if let Some(doubt) = doubt {
         doubt.settled();
     }
 }
 
-/// Holds the dialogue. `doubt` is filled before the final dot is sent, when `recordings` have room.
+/// Runs the SMTP transaction. Sets `doubt` just before the final dot, which is sent once
+/// `recordings` has capacity.
 async fn converse(
     spec: &Spec,
     link: &mut Link,
@@ -233,7 +240,8 @@ async fn converse(
     doubt: &mut Option<Doubt>,
 ) -> Course {
     let Prepared { batch, under_way, loaded, .. } = prepared;
-    // Some servers deliver what they have of a message that is broken off.
+    // Make the transaction uncancellable if so configured: some servers deliver the partial content
+    // of an aborted message.
     if !spec.settings.allow_cancel_during_transfer && !under_way.finish() {
         return Course::Lost;
     }
@@ -243,9 +251,9 @@ async fn converse(
         let event = tokio::select! {
             biased;
             event = link.driver.event() => event,
-            // The place is somebody else's: nothing but what the server may have is waited for.
+            // The slot has been reassigned, so abort unless the final dot has already been sent.
             () = spec.permit.stopped(), if doubt.is_none() => return Course::Lost,
-            // A slow server does not hold up what is known of others.
+            // Drive earlier commits, so that a slow server does not delay them.
             () = recordings.go_on() => return Course::Lost,
         };
         match event {
@@ -254,8 +262,8 @@ async fn converse(
                     return Course::Lost;
                 }
                 look_ahead(spec, link, supply).await;
-                // What follows is the end of the message: from here on the server may have it, and
-                // nothing is waited for until it is sent.
+                // The final dot comes next, after which the server may have the message. Nothing is
+                // awaited between these checks and sending it.
                 let stage = spec.permit.stage();
                 let may_send = spec.env.work.may_send(group, batch.term);
                 if stage == Stage::Stop || !may_send || !under_way.finish() {
@@ -263,7 +271,8 @@ async fn converse(
                 }
                 *doubt = Some(Doubt::begin(spec, batch.term, loaded));
                 link.driver.client.finish(monotonic());
-                // The limits were looked at after the next message was made ready.
+                // Pipeline only if not preempted. The stage was read after the next message was
+                // prefetched.
                 if stage == Stage::Stay {
                     follow(link, supply);
                 }
@@ -271,7 +280,7 @@ async fn converse(
             Event::Done(done) => verdicts = done,
             Event::Ready | Event::Next => return Course::Verdicts(verdicts, None),
             Event::Failed(failure) => return Course::Verdicts(verdicts, Some(failure)),
-            // The machine does not tell these during a transaction.
+            // The SMTP client does not emit these events during a transaction.
             Event::Hello | Event::TlsRefused(_) | Event::StartTls | Event::Closed => {
                 return Course::Verdicts(verdicts, Some(Failure::TimedOut(Phase::Idle)));
             }
@@ -279,20 +288,20 @@ async fn converse(
     }
 }
 
-/// Waits until so many results are on record that another message may end. False when that is not
-/// to be, or not in time: the message is tried again as if the server had heard nothing of it.
+/// Waits until enough results are committed that another final dot may be sent. Returns false if
+/// that fails or takes too long; the message is then retried as if it had never been started.
 async fn may_end(spec: &Spec, link: &mut Link, recordings: &mut Recordings<'_>) -> bool {
     tokio::select! {
         biased;
         end = recordings.room() => end != BatchEnd::Lost,
         () = spec.permit.stopped() => false,
-        // The server has had enough, or its time is up.
+        // The server closed the connection or timed out.
         _ = link.driver.event() => false,
     }
 }
 
-/// Cases in which a session that failed says nothing about the message: it is still due, and
-/// another connection takes it.
+/// Detects session failures that say nothing about the message. The message then stays due and is
+/// sent on another connection.
 fn not_tried(
     spec: &Spec,
     link: &Link,
@@ -303,8 +312,8 @@ fn not_tried(
         return None;
     }
     let result = BatchEnd::NotTried;
-    // A connection that was good for other messages has come to its end. Some servers say 421 after so
-    // many of them, and are available all the same.
+    // A connection that carried other messages has simply ended. Some servers reply 421 after a
+    // number of messages but remain available.
     if link.transfers > 0 && classify::ends_connection(failure) {
         return Some(Transferred { result, after: After::Closed });
     }
@@ -313,13 +322,13 @@ fn not_tried(
         let failure = classify::session(failure, &link.mta, &spec.settings);
         return Some(Transferred { result, after: After::HostUnavailable(failure) });
     }
-    // The way to the server was lost before the end of the message was sent.
+    // The tunnel broke before the final dot was sent.
     let decided = matches!(failure, Failure::Closed { phase: Phase::End, .. });
     if link.driver.is_cut() && !decided {
         return Some(Transferred { result, after: After::Closed });
     }
-    // The session was over before its first message began: there is nothing to record, and nobody else
-    // would look at it again.
+    // The session ended before its first message started. There is no result to commit, so fail the
+    // queue to get the message retried.
     let is_unused = verdicts.is_empty();
     is_unused.then(|| {
         let failure = classify::session(failure, &link.mta, &spec.settings);
@@ -327,8 +336,8 @@ fn not_tried(
     })
 }
 
-/// A server that takes nothing in clear, while TLS with it fails, has refused the connection and not the
-/// message (RFC 3207 4).
+/// Detects a server that refuses plaintext after TLS with it has failed. That is a rejection of the
+/// connection, not of the message (RFC 3207 4).
 fn refused_in_clear(spec: &Spec, link: &Link, verdicts: &[Verdict]) -> Option<QueueFailure> {
     let is_offered = spec.settings.use_starttls && link.driver.client.extensions().starttls;
     let has_failed = is_offered && link.path.tls.is_none();
@@ -344,8 +353,8 @@ fn refused_in_clear(spec: &Spec, link: &Link, verdicts: &[Verdict]) -> Option<Qu
     }
 }
 
-/// Outcomes of the recipients that were decided. "Too many recipients" leaves the rest for another
-/// transaction.
+/// The outcomes of the recipients that got a result. Recipients rejected as "too many recipients"
+/// are left for another transaction.
 fn outcomes(spec: &Spec, link: &mut Link, verdicts: &[Verdict]) -> Vec<(usize, Outcome, bool)> {
     let someone_decided = verdicts.iter().any(|verdict| !is_too_many(verdict));
     let mut settings = Cow::Borrowed(spec.settings.as_ref());
@@ -372,16 +381,17 @@ fn outcomes(spec: &Spec, link: &mut Link, verdicts: &[Verdict]) -> Vec<(usize, O
     outcomes
 }
 
-/// Does a message bounce whose transfer has failed?
+/// Whether a message bounces when its transfer fails.
 fn bounces_broken(settings: &DomainSettings, link: &Link) -> bool {
     let behind_pix =
         settings.bounce_upon_pix_transfer_failure && link.driver.client.is_behind_pix();
-    // Where the way to the server was lost, it was not its transfer that failed.
+    // A broken tunnel does not count as a transfer failure.
     !link.driver.is_cut() && (settings.bounce_upon_transfer_failure || behind_pix)
 }
 
-/// The detail 5.3 says so, also of a reply that is final (RFC 3463 3.6). Without one it is 452, and 552
-/// from servers that go by RFC 821 (RFC 5321 4.5.3.1.10).
+/// Whether a reply means "too many recipients": enhanced status x.5.3, even in a permanent reply
+/// (RFC 3463 3.6). Without an enhanced status it is 452, or 552 from servers that follow RFC 821
+/// (RFC 5321 4.5.3.1.10).
 fn is_too_many(verdict: &Verdict) -> bool {
     match verdict {
         Verdict::Refused { phase: Phase::Rcpt, answer } => {
@@ -394,7 +404,7 @@ fn is_too_many(verdict: &Verdict) -> bool {
     }
 }
 
-/// What a reply has asked of the session.
+/// The next step that a matched reply pattern requires, if any.
 pub(crate) fn ordered(link: &Link) -> Option<After> {
     let order = link.driver.order()?;
     let failure = classify::ordered(order, &link.mta);
@@ -406,7 +416,7 @@ pub(crate) fn ordered(link: &Link) -> Option<After> {
     })
 }
 
-/// May the queue not use the connection's own address any more?
+/// Whether the connection's source address has been disabled for the queue.
 pub(crate) fn is_disabled(spec: &Spec, link: &Link) -> bool {
     link.local.is_some_and(|local| spec.env.modes.is_disabled(&spec.queue, local))
 }

@@ -17,14 +17,14 @@ fn cluster(hosts: &[BrokenHost]) -> Cluster {
 }
 
 #[test]
-fn what_is_seen_here_counts_at_once_and_what_others_saw_as_well() {
+fn local_and_cluster_entries_both_apply_immediately() {
     let mut memory = Memory::default();
     let others = cluster(&[host("192.0.2.2:25", 50, 900)]);
     let now = Timestamp(100);
     assert!(memory.remember(host("192.0.2.1:25", 100, 900), &others, now));
-    assert!(!memory.remember(host("192.0.2.1:25", 100, 900), &others, now), "known here");
-    assert!(!memory.remember(host("192.0.2.2:25", 100, 900), &others, now), "known to all");
-    assert!(!memory.remember(host("192.0.2.3:25", 100, 100), &others, now), "for no time");
+    assert!(!memory.remember(host("192.0.2.1:25", 100, 900), &others, now), "already listed locally");
+    assert!(!memory.remember(host("192.0.2.2:25", 100, 900), &others, now), "already in the cluster state");
+    assert!(!memory.remember(host("192.0.2.3:25", 100, 100), &others, now), "already expired");
     for (address, verifies, now, known) in [
         ("192.0.2.1:25", false, 100, true),
         ("192.0.2.2:25", false, 100, true),
@@ -41,7 +41,7 @@ fn what_is_seen_here_counts_at_once_and_what_others_saw_as_well() {
 }
 
 #[test]
-fn a_certificate_for_another_name_says_nothing_of_this_one() {
+fn a_verification_failure_applies_only_to_its_host_name() {
     let mut memory = Memory::default();
     let (none, now) = (Cluster::default(), Timestamp(1));
     let named = |name: &str| BrokenHost {
@@ -53,9 +53,9 @@ fn a_certificate_for_another_name_says_nothing_of_this_one() {
     assert!(memory.remember(named("mx.one.example"), &none, now));
     assert!(memory.known(&none, key, Some("MX.one.example"), now).is_some());
     assert!(memory.known(&none, key, Some("mx.two.example"), now).is_none());
-    assert!(!memory.remember(named("mx.two.example"), &none, now), "two would take turns");
+    assert!(!memory.remember(named("mx.two.example"), &none, now), "two names would keep replacing each other");
     let later = BrokenHost { until: Timestamp(950), ..named("mx.two.example") };
-    assert!(memory.remember(later, &none, Timestamp(900)), "its time is over");
+    assert!(memory.remember(later, &none, Timestamp(900)), "the first entry has expired");
 }
 
 #[test]
@@ -69,18 +69,18 @@ fn proposals_are_bounded_and_nothing_is_proposed_twice() {
     let first = memory.batch(Timestamp(2));
     assert_eq!(first.len(), BATCH);
     memory.lost(&first);
-    assert_eq!(memory.batch(Timestamp(2)), first, "a lost batch is made again");
+    assert_eq!(memory.batch(Timestamp(2)), first, "a failed batch is proposed again");
     let second = memory.batch(Timestamp(2));
     assert_eq!(second.len(), 100 - BATCH);
     assert!(memory.batch(Timestamp(2)).is_empty());
     memory.shown(&cluster(&first));
-    assert_eq!(memory.own.len(), 100 - BATCH, "the cluster keeps what it shows");
+    assert_eq!(memory.own.len(), 100 - BATCH, "entries in the cluster state are dropped locally");
     assert!(memory.batch(Timestamp(900)).is_empty());
-    assert!(memory.own.is_empty(), "their time is over");
+    assert!(memory.own.is_empty(), "the entries have expired");
 }
 
 #[test]
-fn the_memory_is_bounded() {
+fn the_number_of_local_entries_is_bounded() {
     let mut memory = Memory::default();
     let none = Cluster::default();
     for n in 0..=OWN_MAX {
@@ -93,22 +93,22 @@ fn the_memory_is_bounded() {
 }
 
 #[test]
-fn a_reload_lets_this_node_try_everything_again() {
+fn a_reload_makes_this_node_ignore_earlier_failures() {
     let mut memory = Memory::default();
     let others = cluster(&[host("192.0.2.2:25", 50, 900)]);
     memory.ignored_before = Timestamp(60);
     let key = ("192.0.2.2:25".parse().unwrap(), false);
     assert!(memory.known(&others, key, None, Timestamp(100)).is_none());
-    // It failed again: that is news, and replaces what the cluster knows.
+    // A new failure is recorded and supersedes the entry in the cluster state.
     assert!(memory.remember(host("192.0.2.2:25", 100, 950), &others, Timestamp(100)));
     memory.shown(&others);
-    assert_eq!(memory.own.len(), 1, "the cluster shows the older failure only");
+    assert_eq!(memory.own.len(), 1, "the cluster state has only the older failure");
     memory.shown(&cluster(&[host("192.0.2.2:25", 100, 950)]));
     assert!(memory.own.is_empty());
 }
 
 #[test]
-fn a_host_that_takes_nothing_in_clear_is_worth_another_handshake() {
+fn tls_is_tried_again_with_a_host_that_refuses_plaintext() {
     let (here, there) = ("192.0.2.1:25", "192.0.2.2:25");
     let (mut memory, others) = (Memory::default(), cluster(&[host(there, 100, 900)]));
     assert!(memory.remember(host(here, 100, 900), &others, Timestamp(100)));
@@ -118,8 +118,8 @@ fn a_host_that_takes_nothing_in_clear_is_worth_another_handshake() {
         memory.insists(key.0, Timestamp(100));
         assert!(memory.known(&others, key, None, Timestamp(100)).is_none(), "{address}");
     }
-    assert!(memory.batch(Timestamp(100)).is_empty(), "others need not hear of it");
-    assert!(memory.remember(host(there, 200, 900), &others, Timestamp(200)), "it failed again");
+    assert!(memory.batch(Timestamp(100)).is_empty(), "the entry is no longer proposed");
+    assert!(memory.remember(host(there, 200, 900), &others, Timestamp(200)), "a later failure is recorded");
 }
 
 #[test]

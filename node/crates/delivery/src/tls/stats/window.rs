@@ -1,5 +1,5 @@
-//! Counts of the last hour in bounded memory: twelve slots of five minutes, each with a bounded
-//! number of domains.
+//! A sliding window of TLS counts for the last hour, in bounded memory: twelve five-minute slots,
+//! each with a bounded number of domains.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -7,11 +7,11 @@ use std::time::Duration;
 use convoy_base::clock::Instant;
 use convoy_message::{TlsLately, TlsTally};
 
-/// What is remembered.
+/// The length of the window.
 const WINDOW: Duration = Duration::from_secs(3600);
-/// One slot of it.
+/// The length of one slot.
 const SLOT: Duration = Duration::from_secs(300);
-/// Domains in a slot that are counted by name; those that come later are summed up.
+/// Maximum number of domains counted individually per slot. Further domains are aggregated.
 const DOMAINS_MAX: usize = 512;
 
 struct Slot {
@@ -20,7 +20,7 @@ struct Slot {
     others: TlsTally,
 }
 
-/// The slots, and everything since the start.
+/// The slots of the window, plus the totals since startup.
 #[derive(Default)]
 pub(super) struct Window {
     slots: VecDeque<Slot>,
@@ -49,7 +49,7 @@ impl Window {
         }
     }
 
-    /// A slot goes when nothing in it is recent any more.
+    /// Drops the slots that started before the window.
     fn expire(&mut self, now: Instant) {
         while self.slots.front().is_some_and(|slot| now >= slot.began + WINDOW) {
             self.slots.pop_front();
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn an_hour_is_remembered_and_the_total_only_grows() {
+    fn the_window_covers_an_hour_and_the_total_only_grows() {
         let (mut window, start) = (Window::default(), monotonic());
         for minute in 0..180 {
             window.add(start + Duration::from_secs(60 * minute), "a.example", &encrypted());
