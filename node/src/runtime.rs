@@ -1,32 +1,19 @@
-//! Start order, supervision, stop order, reload, logging: wires all other modules.
+//! The node runtime, which wires all other modules together: startup order, supervision, shutdown
+//! order, configuration reload and logging.
 //!
-//! - `check`: reading a configuration with the files that it names.
-//! - `writable`: whether a node can write where the configuration tells it to.
-//! - `notice_text`: the operator's text of notices, read with the configuration.
-//! - `certificates`: watching their files, reading them again, telling which are in use.
-//! - `threads`: the multi-thread runtime and the arbiters.
-//! - `node`: what is started in which order, and stopped in which order.
-//! - `parts`: what a node is made of.
-//! - `signals`: SIGTERM, SIGINT, SIGHUP, and the store's failure.
-//! - `reload`: putting a new configuration to use.
-//! - `versions`: which version of the shared configuration a node runs with.
-//! - `split`: two files out of one.
-//! - `health`: what probes ask, and word to the service manager.
-//! - `readiness`: when clients are greeted and `ready` is reported.
-//! - `open_files`: the budget of file descriptors; `admin_clients`: `mtactl` within it.
-//! - `web`: where the web monitor listens; `dummy_smtp`: where the dummy service does.
-//! - `cluster_port`: what administration asks of the cluster.
-//! - `names`: name resolution as administration sees it.
-//! - `ports`: what administration asks, answered by the owners.
-//! - `rpc`: the gRPC server on the Unix socket, and the way to the collector.
-//! - `cluster_rpc`: the gRPC server on the cluster listener.
-//! - `doubting`: attempts whose result is unknown.
-//! - `encryption`: MTA-STS policies and TLS reports.
-//! - `repeats`: submissions that clients may repeat at another node.
-//! - `founding`: making a cluster and letting others in; `joining`: becoming a member; `survive`: going
-//!   on when all others are lost.
-//! - `store_repair`: what a node does about a damaged store; `salvage`: `mtad --salvage`.
-//! - `log`: the log file.
+//! It covers:
+//!
+//! - process setup: threads, signals, the file descriptor budget, the log, and readiness reporting;
+//! - configuration: loading it with the files that it names, checking that directories are
+//!   writable, reloading, choosing the version of the shared configuration, splitting a file into
+//!   node and cluster parts, and watching certificate files;
+//! - servers: gRPC on the Unix socket and on the cluster listener, the web monitor, and the SMTP
+//!   sink;
+//! - adapters that implement the admin, health, DNS and webhook interfaces on top of the node's
+//!   components;
+//! - cluster tasks: bootstrap, joining, forcing a new cluster, the reconciler, in-doubt deliveries,
+//!   deduplication of submissions, MTA-STS policies and TLS reports;
+//! - repair of a damaged store, including `mtad --salvage`.
 
 mod adapters;
 mod cluster;
@@ -68,18 +55,19 @@ use self::threads::Threads;
 #[doc(hidden)]
 pub use crate::compat::runtime_paths::*;
 
-const RESTARTS: &str = "mtad restarts to repair its store; no action is needed";
+const RESTARTS: &str = "mtad is restarting to repair its store; no action is needed";
 
-/// Runs a node with the configuration in `path` until it is told to stop, after it has joined a
-/// cluster if it is told to. False when the
-/// configuration is refused or the node could not go on; what there is to say has been printed.
+/// Runs a node with the configuration in `path` until it is asked to stop. If `join` is given, the
+/// node first joins a cluster. Returns false if the configuration is rejected or the node failed;
+/// the diagnostics have then been printed.
 ///
 /// # Errors
 ///
-/// When the node cannot start, or does not stop in order.
+/// Fails if the node cannot start or does not shut down cleanly.
 pub fn run(path: &Path, join: Option<JoinWith>) -> Result<bool> {
-    // Others are told of errors in it, too, and cannot know where this node was started.
-    let path = &std::path::absolute(path).context("the working directory is gone")?;
+    // Use an absolute path: errors in the file are also reported to remote clients, which do not
+    // know this node's working directory.
+    let path = &std::path::absolute(path).context("cannot determine the working directory")?;
     let Some(opening) = versions::open(path, join.is_some()) else {
         eprintln!("mtad: {} is refused", path.display());
         return Ok(false);
@@ -103,16 +91,16 @@ pub fn run(path: &Path, join: Option<JoinWith>) -> Result<bool> {
     }
 }
 
-/// Each connection and each table file of the store takes one. The usual soft limit of 1,024 is for
-/// programs that use `select`.
+/// Raises the soft limit on open files to the hard limit. Each connection and each SST file needs a
+/// descriptor, and the usual soft limit of 1,024 exists only for programs that use `select`.
 fn allow_all_descriptors() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
-        tracing::warn!("the limit on open files stays as it is: {error}");
+        tracing::warn!("cannot raise the limit on open files: {error}");
     }
 }
 
-/// Starts the node, and stops it when it is told to or cannot go on.
+/// Starts the node, and shuts it down on a signal or a fatal error.
 fn serve(opening: Opening, join: Option<JoinWith>, log: &Arc<Log>) -> Result<Ended> {
     let threads = Threads::start()?;
     open_files::install_budget();
@@ -132,11 +120,11 @@ fn serve(opening: Opening, join: Option<JoinWith>, log: &Arc<Log>) -> Result<End
             }
             Opened::new(opening, &credentials, threads.runtime(), failure, &damage).await
         };
-        // A node may wait for others for a while before it has started.
+        // Startup can wait a long time for other nodes, so it must be interruptible.
         let opened = tokio::select! {
             opened = starting => opened,
             ended = signals.ended() => {
-                tracing::info!("mtad stopped before it had started");
+                tracing::info!("mtad stopped before startup was complete");
                 let restarts = ended == Ended::Failed && is_repairable()?;
                 return Ok(if restarts { Ended::Repairing } else { ended });
             }
@@ -145,20 +133,21 @@ fn serve(opening: Opening, join: Option<JoinWith>, log: &Arc<Log>) -> Result<End
             Err(_) if is_repairable()? => return Ok(Ended::Repairing),
             opened => opened?,
         };
-        // From here on mail may be on its way: a signal waits until there is a node to be stopped.
+        // From here on mail may be in flight, so signals are handled only once the node has started
+        // and can shut down cleanly.
         let node = Node::start(opened, Arc::clone(log), &threads).await?;
         node.announce();
         let ended = signals.wait(&node).await;
         let repairs = if ended == Ended::Failed { is_repairable() } else { Ok(false) };
         let restarts = matches!(repairs, Ok(true));
-        // The log ends with the node.
+        // Log this now, because stopping the node closes the log.
         match &repairs {
             Ok(true) => tracing::warn!("{RESTARTS}"),
             Ok(false) => {}
             Err(error) => tracing::error!("{error}"),
         }
         node.stop(if restarts { Ended::Repairing } else { ended }).await;
-        // A signal that came meanwhile would be lost in the restart.
+        // A stop signal that arrived during shutdown would be lost by a restart, so check for one.
         let is_asked = signals.ended().now_or_never() == Some(Ended::Asked);
         Ok::<_, anyhow::Error>(if repairs? && !is_asked { Ended::Repairing } else { ended })
     });
@@ -169,13 +158,14 @@ fn serve(opening: Opening, join: Option<JoinWith>, log: &Arc<Log>) -> Result<End
     ended
 }
 
-/// Prints a line to standard output. A reader that has gone (`mtad --manual conf | head`) is no
-/// reason for a node to end.
+/// Prints a line to standard output. Write errors are ignored, so that a closed pipe (`mtad
+/// --manual conf | head`) does not end the process.
 pub fn say(line: impl std::fmt::Display) {
     let _gone = writeln!(std::io::stdout(), "{line}");
 }
 
-/// An error and its causes in one line, each said once: many errors name their cause themselves.
+/// Formats an error and its causes on one line. Many errors include their cause in their own text;
+/// such a cause is not repeated.
 #[must_use]
 pub fn explain(error: &anyhow::Error) -> String {
     let mut text = String::new();
@@ -201,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn each_cause_is_said_once() {
+    fn each_cause_appears_once() {
         let cause = || std::io::Error::other("disk on fire");
         let named = NamesItsCause { what: "making /x", source: cause() };
         let check = |error: anyhow::Error, expected: &str| assert_eq!(explain(&error), expected);

@@ -1,13 +1,13 @@
-//! Trees as lines of `path.key="value"`: the form that scripts read line by line, and which
-//! PowerMTA's command gives with `--dom`.
+//! Formats a tree as `path.key="value"` lines, which scripts can parse line by line. This is the
+//! format of PowerMTA's `--dom` option.
 
 use std::fmt::Write as _;
 
 use serde_json::Value;
 
-/// The lines of a tree. Each begins with `path`, which is empty for a whole answer.
+/// Formats a tree as lines that each begin with `path`, which is empty for a complete response.
 ///
-/// Quotes in values stay as they are: programs take what is between the first quote and the last.
+/// Quotes in values are not escaped: scripts take the text between the first quote and the last.
 #[must_use]
 pub fn lines(path: &str, tree: &Value) -> String {
     let mut text = String::new();
@@ -30,7 +30,7 @@ fn branch(into: &mut String, path: &mut String, value: &Value) {
         }
         Value::Array(items) => {
             for (number, item) in items.iter().enumerate() {
-                // Writing into a string does not fail.
+                // Writing to a `String` cannot fail.
                 let _ = write!(path, "[{number}]");
                 branch(into, path, item);
                 path.truncate(here);
@@ -42,7 +42,8 @@ fn branch(into: &mut String, path: &mut String, value: &Value) {
     }
 }
 
-/// A remote host may have sent the text: it stays in its line.
+/// Writes one value. The text may come from a remote host, so control characters are replaced to
+/// keep it on one line.
 fn leaf(into: &mut String, path: &str, text: &str) {
     into.push_str(path);
     into.push_str("=\"");

@@ -1,24 +1,24 @@
-//! Times and sizes as people and scripts read them.
+//! Formatting of times and sizes for operators and scripts.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::admin::DamagedFile;
 
-/// A damaged file as one sentence.
+/// Describes a damaged file in one sentence.
 #[must_use]
 pub fn damaged_file(file: &DamagedFile) -> String {
     let DamagedFile { node, kind, path, problem, repair } = file;
     format!("Damaged {kind} file on n{node} ({repair}): {path}: {problem}")
 }
 
-/// `YYYY-MM-DD HH:MM:SS` in the local zone; nothing for 0.
+/// Formats a time as `YYYY-MM-DD HH:MM:SS` in the local zone. Returns an empty string for 0.
 #[must_use]
 pub fn time(at_ms: u64) -> String {
     strftime(at_ms, "%Y-%m-%d %H:%M:%S")
 }
 
-/// The same with the zone, as accounting files have it, for scripts.
+/// Like `time`, but with the zone offset, as in accounting files. Intended for scripts.
 #[must_use]
 pub fn time_zoned(at_ms: u64) -> String {
     strftime(at_ms, "%Y-%m-%d %H:%M:%S%z")
@@ -33,27 +33,27 @@ fn strftime(at_ms: u64, form: &str) -> String {
         .unwrap_or_default()
 }
 
-/// Kilobytes with one decimal, rounded.
+/// Formats a size in kilobytes, rounded to one decimal.
 #[must_use]
 pub fn kbytes(bytes: u64) -> String {
     let tenths = (u128::from(bytes) * 10 + 512) / 1024;
     format!("{}.{}", tenths / 10, tenths % 10)
 }
 
-/// The same as a number.
+/// A size in kilobytes as a JSON number, rounded to one decimal.
 #[must_use]
 pub fn kb(bytes: u64) -> serde_json::Value {
     kbytes(bytes).parse::<f64>().map_or(serde_json::Value::Null, serde_json::Value::from)
 }
 
-/// Days and `HH:MM:SS`.
+/// Formats a duration as days and `HH:MM:SS`.
 #[must_use]
 pub fn uptime(seconds: u64) -> String {
     let (days, rest) = (seconds / 86_400, seconds % 86_400);
     format!("{days}  {}:{:02}:{:02}", rest / 3600, rest % 3600 / 60, rest % 60)
 }
 
-/// How long something has lasted, in its largest units: `4d12h`, `3h20m`, `35m`, `50s`.
+/// Formats a duration in its largest units: `4d12h`, `3h20m`, `35m`, `50s`.
 #[must_use]
 pub fn age(seconds: u64) -> String {
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
@@ -65,7 +65,7 @@ pub fn age(seconds: u64) -> String {
     }
 }
 
-/// A part in per cent with one decimal, rounded down: 100.0 means all.
+/// Formats a percentage with one decimal. It is rounded down, so that 100.0 always means all.
 #[must_use]
 pub fn percent(part: u64, whole: u64) -> String {
     let per_mille = u128::from(part) * 1000 / u128::from(whole.max(1));
@@ -86,13 +86,13 @@ mod tests {
     }
 
     #[test]
-    fn no_time_is_no_text() {
+    fn zero_time_is_empty_and_uptime_shows_days() {
         assert_eq!(time(0), "");
         assert_eq!(uptime(90_061), "1  1:01:01");
     }
 
     #[test]
-    fn ages_have_their_largest_units() {
+    fn ages_use_their_largest_units() {
         for (seconds, expected) in
             [(0, "0s"), (59, "59s"), (119, "1m"), (12_000, "3h20m"), (388_800, "4d12h")]
         {
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hundred_per_cent_means_all() {
+    fn percentages_are_rounded_down() {
         for (part, whole, expected) in
             [(0, 0, "0.0"), (1, 3, "33.3"), (999_999, 1_000_000, "99.9"), (7, 7, "100.0")]
         {

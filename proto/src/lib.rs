@@ -1,8 +1,8 @@
-//! Protocol buffers of Convoy, and how answers of its administration are written for programs: as
-//! trees of keys, as XML, and as lines.
+//! Convoy's protocol buffers, and the machine-readable formats of admin responses: JSON trees, XML
+//! and `key="value"` lines.
 //!
-//! The protocol buffers are one module per package. `bytes` fields are [`bytes::Bytes`], so that a body that came in a frame
-//! is not copied.
+//! Each protobuf package is one module. `bytes` fields are [`bytes::Bytes`], so that a message body
+//! received in a frame is not copied.
 
 pub mod dom;
 pub mod format;
@@ -10,14 +10,15 @@ pub mod tree;
 pub mod wildcard;
 pub mod xml;
 
-/// Which profile of a node at work the compiler had (`deploy/profile`). Development builds have none.
+/// The profile that this build used for profile-guided optimisation (`deploy/profile`). Development
+/// builds have none.
 pub const PROFILE: Option<&str> = option_env!("CONVOY_PROFILE");
 
-/// The largest backup file.
+/// Maximum size of a backup file.
 pub const MAX_BACKUP_BYTES: usize = 256 << 20;
 
-/// The packages by their names, as generated code refers to them.
-#[allow(unreachable_pub, reason = "what is meant for others is named below")]
+/// The packages under their full names, by which the generated code refers to them.
+#[allow(unreachable_pub, reason = "the public modules are re-exported below")]
 mod convoy {
     macro_rules! packages {
         ($($name:ident: $package:literal,)*) => {
@@ -50,23 +51,24 @@ mod convoy {
     }
 }
 
-/// `convoy.accounting.v1`: rows on their way to the collector, and what its group keeps.
+/// `convoy.accounting.v1`: accounting rows sent to the collector, and the state of the accounting
+/// group.
 pub use convoy::accounting::v1 as accounting;
-/// `convoy.admin.v1`: what `mtactl` asks of a node.
+/// `convoy.admin.v1`: the admin API that `mtactl` calls.
 pub use convoy::admin::v1 as admin;
 /// `convoy.backup.v1`: backups of the replicated state.
 pub use convoy::backup::v1 as backup;
-/// `convoy.egress.v1`: connections from source addresses that exist on another node.
+/// `convoy.egress.v1`: tunnels for connections whose source address is on another node.
 pub use convoy::egress::v1 as egress;
-/// `convoy.indoubt.v1`: attempts whose result is not known yet.
+/// `convoy.indoubt.v1`: in-doubt deliveries, whose result is not known yet.
 pub use convoy::indoubt::v1 as indoubt;
-/// `convoy.join.v1`: how a new node becomes a member.
+/// `convoy.join.v1`: the protocol by which a new node joins a cluster.
 pub use convoy::join::v1 as join;
-/// `convoy.limits.v1`: leases of limits between nodes.
+/// `convoy.limits.v1`: leases with which nodes share cluster-wide limits.
 pub use convoy::limits::v1 as limits;
 /// `convoy.peer.v1`: Raft and commands between nodes.
 pub use convoy::peer::v1 as peer;
-/// `convoy.repeats.v1`: submissions that clients may repeat at another node.
+/// `convoy.repeats.v1`: deduplication of submissions that clients retry at another node.
 pub use convoy::repeats::v1 as repeats;
-/// `convoy.storage.v1`: what a node keeps on disk and carries in log entries.
+/// `convoy.storage.v1`: the formats of stored data and Raft log entries.
 pub use convoy::storage::v1 as storage;

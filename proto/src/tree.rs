@@ -1,7 +1,8 @@
-//! Answers of a node as trees of keys, for programs: `mtactl --json` and the web monitor say the
-//! same.
+//! Converts admin responses to JSON trees, so that `mtactl --json` and the web monitor give
+//! identical output.
 //!
-//! Keys are PowerMTA's wherever it has the thing; what it has and Convoy has not is left out.
+//! Keys are named as in PowerMTA wherever it has an equivalent. PowerMTA keys without an equivalent
+//! in Convoy are omitted.
 
 use serde_json::{Value, json};
 
@@ -11,7 +12,7 @@ use crate::admin::{
 };
 use crate::format::{kb, time_zoned};
 
-/// Where a node is in its life.
+/// The name of the node's run state.
 #[must_use]
 pub fn run_state(reply: &StatusReply) -> &'static str {
     match RunState::try_from(reply.state) {
@@ -23,7 +24,7 @@ pub fn run_state(reply: &StatusReply) -> &'static str {
     }
 }
 
-/// `mta` and `status`.
+/// The status response, with the top-level keys `mta` and `status`.
 #[must_use]
 pub fn status(reply: &StatusReply) -> Value {
     let traffic = reply.traffic.unwrap_or_default();
@@ -67,7 +68,7 @@ pub fn status(reply: &StatusReply) -> Value {
             },
             "tunnels": of_tunnels(reply.tunnels.unwrap_or_default()),
             "spool": {
-                // A node answers nobody before its store is open.
+                // Always 100, because a node serves no requests until its store is open.
                 "initPct": 100,
                 "totalRcp": queued.map(|totals| totals.recipients).sum::<u64>(),
                 "freeBytes": store.free_bytes,
@@ -111,7 +112,7 @@ fn of_queues(totals: Option<QueueTotals>) -> Value {
     json!({"rcp": totals.recipients, "dom": totals.domains, "kb": kb(totals.bytes)})
 }
 
-/// Connections by way of the node that has their source address.
+/// Statistics of the tunnels through which connections use a source address on another node.
 fn of_tunnels(tunnels: Tunnels) -> Value {
     json!({
         "open": tunnels.open,
@@ -125,13 +126,13 @@ fn of_tunnels(tunnels: Tunnels) -> Value {
     })
 }
 
-/// Nodes that did not answer.
+/// The nodes that did not respond.
 #[must_use]
 pub fn missing(missing: &[Missing]) -> Value {
     missing.iter().map(|gone| json!({"node": gone.node, "reason": gone.reason})).collect()
 }
 
-/// Rows below the name of one, and how many there are.
+/// Builds a list response: the rows under the singular key `name`, and their counts.
 fn list(title: &str, name: &str, rows: Vec<Value>, end: &ListEnd) -> Value {
     json!({"title": title, name: rows, "shown": end.shown, "total": end.total,
            "missing": missing(&end.missing)})
@@ -177,12 +178,12 @@ fn queue(row: &QueueRow) -> Value {
     })
 }
 
-/// The last error in the form of a list, in which PowerMTA has several.
+/// Wraps the last error in a list, because PowerMTA reports several.
 fn errors(text: &str, at_ms: u64) -> Value {
     if text.is_empty() { json!([]) } else { json!([{"time": time_zoned(at_ms), "text": text}]) }
 }
 
-/// Domains.
+/// The list of domains.
 #[must_use]
 pub fn domains(rows: &[DomainRow], end: &ListEnd) -> Value {
     let row = |row: &DomainRow| {
@@ -193,7 +194,7 @@ pub fn domains(rows: &[DomainRow], end: &ListEnd) -> Value {
     list("domains", "domain", rows.iter().map(row).collect(), end)
 }
 
-/// Virtual MTAs.
+/// The list of virtual MTAs.
 #[must_use]
 pub fn vmtas(rows: &[VmtaRow], end: &ListEnd) -> Value {
     let row = |row: &VmtaRow| {
@@ -204,7 +205,7 @@ pub fn vmtas(rows: &[VmtaRow], end: &ListEnd) -> Value {
     list("virtual MTAs", "vmta", rows.iter().map(row).collect(), end)
 }
 
-/// Jobs.
+/// The list of jobs.
 #[must_use]
 pub fn jobs(rows: &[JobRow], end: &ListEnd) -> Value {
     let row = |row: &JobRow| {
@@ -219,7 +220,7 @@ mod tests {
     use super::*;
     use crate::admin::{QueueEvent, Store, TrafficBoth};
 
-    /// Values at paths of keys, separated by dots.
+    /// Checks the values at dot-separated key paths.
     fn check(tree: &Value, expected: &[(&str, Value)]) {
         for (path, value) in expected {
             let pointer = format!("/{}", path.replace('.', "/"));
@@ -272,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_stand_below_the_name_of_one() {
+    fn rows_are_listed_under_the_singular_key() {
         let end = ListEnd { shown: 1, total: 30, missing: vec![] };
         let event =
             QueueEvent { kind: EventKind::ModeEvent.into(), at_ms: 0, text: "slower".into() };

@@ -1,12 +1,13 @@
-//! Patterns of operators: `*` stands for any run of characters, and case does not matter. Nodes and
-//! `mtactl` read them alike.
+//! Wildcard patterns for operators: `*` matches any sequence of characters, and case is ignored.
+//! Nodes and `mtactl` share this implementation.
 
-/// Does `text` match `pattern`? Takes time in proportion to the product of their lengths at most.
+/// Whether `text` matches `pattern`. The worst-case time is proportional to the product of their
+/// lengths.
 #[must_use]
 pub fn matches(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
     let (mut p, mut t) = (0, 0);
-    // Where to go on when the characters after the last `*` do not fit.
+    // The backtracking position for when the characters after the last `*` do not match.
     let mut retry: Option<(usize, usize)> = None;
     while t < text.len() {
         if pattern.get(p) == Some(&b'*') {
@@ -30,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_stands_for_any_run_of_characters() {
+    fn a_star_matches_any_sequence_of_characters() {
         for (pattern, text, expected) in [
             ("*", "", true),
             ("*", "yahoo.com", true),

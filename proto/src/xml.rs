@@ -1,15 +1,16 @@
-//! Trees as the XML that PowerMTA answers with: `<rsp><data>…</data><succ/></rsp>`, in one line.
+//! Formats a tree as PowerMTA-style XML on one line: `<rsp><data>…</data><succ/></rsp>`.
 
 use std::fmt::Write as _;
 
 use serde_json::Value;
 
-/// A good answer. `counts` become attributes of `data`: programs take what is in it for rows.
+/// Formats a successful response. `counts` become attributes of `data`, because clients treat its
+/// child elements as rows.
 #[must_use]
 pub fn answer(counts: &[(&'static str, u64)], data: &Value) -> String {
     let mut text = String::from("<rsp><data");
     for (name, count) in counts {
-        // Writing into a string does not fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, " {name}=\"{count}\"");
     }
     text.push('>');
@@ -18,10 +19,11 @@ pub fn answer(counts: &[(&'static str, u64)], data: &Value) -> String {
     text
 }
 
-/// The beginning of an answer that comes in pieces, each made by [`fields`]; [`end`] ends it.
+/// The start of a streamed response. [`fields`] formats each piece, and [`end`] closes the
+/// response.
 pub const BEGIN: &str = "<rsp><data>";
 
-/// An element for each field of an object.
+/// Formats each field of an object as an element.
 #[must_use]
 pub fn fields(object: &Value) -> String {
     let mut text = String::new();
@@ -29,7 +31,8 @@ pub fn fields(object: &Value) -> String {
     text
 }
 
-/// The end of an answer that began with [`BEGIN`]; `fault` says why it is no good one.
+/// Closes a response that began with [`BEGIN`]. If `fault` is given, the response ends with that
+/// error.
 #[must_use]
 pub fn end(fault: Option<&str>) -> String {
     let mut text = String::from("</data>");
@@ -45,7 +48,7 @@ pub fn end(fault: Option<&str>) -> String {
     text
 }
 
-/// An answer that says only why there is none.
+/// Formats a response that contains only an error.
 #[must_use]
 pub fn failure(message: &str) -> String {
     let mut text = String::from("<rsp><err>");
@@ -54,7 +57,7 @@ pub fn failure(message: &str) -> String {
     text
 }
 
-/// An element; of a list one for each item.
+/// Writes an element, or one element per item for an array.
 fn element(into: &mut String, name: &str, value: &Value) {
     if let Value::Array(items) = value {
         return items.iter().for_each(|item| element(into, name, item));
@@ -77,7 +80,8 @@ fn content(into: &mut String, value: &Value) {
     }
 }
 
-/// Text of any origin. XML 1.0 has no way to write most control characters.
+/// Escapes untrusted text. Control characters become `?`, since XML 1.0 cannot represent most of
+/// them.
 fn escape(into: &mut String, text: &str) {
     for c in text.chars() {
         match c {
@@ -97,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn trees_are_elements_and_lists_repeat_them() {
+    fn objects_become_elements_and_arrays_repeat_them() {
         let tree = json!({
             "title": "queues",
             "queue": [{"name": "a/b", "rcp": 1, "paused": false}, {"kb": 2.0, "event": []}],
@@ -110,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_in_pieces_is_like_one_at_once() {
+    fn a_streamed_response_equals_a_complete_one() {
         let rows = [json!({"name": "a<b"}), json!({"name": "c"})];
         let pieces: String = rows.iter().map(|row| fields(&json!({"queue": row}))).collect();
         let whole = answer(&[], &json!({"queue": rows}));
@@ -119,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_text_stays_text() {
+    fn hostile_text_is_escaped() {
         let tree = json!({"text": "</text><succ/>&\u{0}\u{1b}[31m\u{ffff}\"é\""});
         let expected = "<text>&lt;/text&gt;&lt;succ/&gt;&amp;??[31m?\"é\"</text>";
         assert!(answer(&[], &tree).contains(expected), "{}", answer(&[], &tree));

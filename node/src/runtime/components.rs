@@ -1,5 +1,5 @@
-//! What a node is made of, started in order: accounting, limits, delivery, and reception last, so
-//! that nothing is accepted before it can be kept and sent.
+//! The components of a node, started in order: accounting, limits, delivery, and ingress last, so
+//! that no mail is accepted before it can be stored and sent.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,57 +42,57 @@ use super::servers::rpc::ToCollector;
 use super::startup::Opened;
 use super::threads::Threads;
 
-/// What outlives a reload and is asked by administration.
+/// The node's long-lived components, which survive reloads and which the admin service queries.
 pub(crate) struct Parts {
     pub(super) path: PathBuf,
     pub(super) started: Timestamp,
-    /// The configuration at the start, of which some holds until the next one.
+    /// The configuration at startup. Some of its settings apply until the next restart.
     pub(super) started_with: Arc<Config>,
     pub(super) config: Arc<ArcSwap<Config>>,
     pub(super) log: Arc<Log>,
     pub(super) names: Arc<Names>,
     pub(super) queue: Arc<Queue>,
-    /// The way to other nodes.
+    /// Connections to the other nodes.
     pub(super) peers: Arc<dyn Peers>,
     pub(super) accounting: Arc<Accounting>,
     pub(super) delivery: Arc<Delivery>,
     pub(super) limits: Arc<limits::Driver>,
     pub(super) tunnels: Arc<Tunnels>,
-    /// Policies and reports of encryption.
+    /// MTA-STS policies and TLS reports.
     pub(super) encryption: Arc<Encryption>,
     pub(super) ingress: Arc<Ingress>,
-    /// What session tickets of clients are made of.
+    /// The secrets that protect the TLS session tickets issued to clients.
     pub(super) ticket_secrets: Arc<TicketSecrets>,
-    /// What came of loading certificates.
+    /// The results of loading the certificate files.
     pub(super) certificates: certificates::Standing,
-    /// What other nodes have told that they have in doubt.
+    /// The in-doubt deliveries that other nodes have reported.
     pub(super) foreign: Arc<Foreign>,
     pub(super) runtime: Handle,
     pub(super) credentials: Arc<Credentials>,
     pub(super) listening: watch::Sender<Listening>,
     pub(super) steward: Arc<Steward>,
     pub(super) description: watch::Sender<Option<Description>>,
-    /// One reload at a time.
+    /// Serializes reloads.
     pub(super) reloading: tokio::sync::Mutex<()>,
     /// The version of the shared configuration that the node runs with.
     pub(super) in_force: watch::Sender<InForce>,
-    /// The start is complete: a partition has had a leader since.
+    /// Whether startup is complete, which requires that a partition has had a leader.
     pub(super) is_open: Mutex<bool>,
     state: Mutex<RunState>,
 }
 
-/// Tasks that run beside the parts.
+/// The node's background tasks, grouped by when they are stopped.
 pub(super) struct Tasks {
-    /// They end when the node begins to stop.
+    /// Tasks that are aborted when shutdown begins.
     pub(super) watching: Vec<JoinHandle<()>>,
-    /// Shares limits with other nodes, until the last session has gone.
+    /// The task that shares limits with other nodes. It runs until the last session has ended.
     pub(super) limiting: JoinHandle<()>,
-    /// They go on until the last session has reported.
+    /// Tasks that run until the last session has reported its result.
     pub(super) doubting: Vec<JoinHandle<()>>,
 }
 
 impl Parts {
-    /// Starts them.
+    /// Starts the components.
     pub(super) async fn start(
         opened: Opened,
         log: Arc<Log>,
@@ -192,7 +192,7 @@ impl Parts {
         *self.state.lock() = state;
     }
 
-    /// Ends a drain. A node that stops goes on with that.
+    /// Ends a drain. Has no effect on a node that is shutting down.
     pub(super) fn undrain(&self) {
         let mut state = self.state.lock();
         if *state == RunState::Draining {
@@ -201,14 +201,14 @@ impl Parts {
     }
 }
 
-/// Starts a new store at the newest level, before any mail is accepted.
+/// Initializes a new store to the newest cluster format version, before any mail is accepted.
 async fn init_level(queue: &Arc<Queue>, runtime: &Handle) -> Result<()> {
     let queue = Arc::clone(queue);
     let raised = runtime.spawn(async move { queue.init_level().await }).await;
-    raised.context("the runtime ended")?.context("cannot set the level of the new store")
+    raised.context("the async runtime has shut down")?.context("cannot set the level of the new store")
 }
 
-/// To be called within the multi-thread runtime.
+/// Starts accounting. Must be called within the multi-thread runtime.
 fn start_accounting(
     foundation: &Foundation,
     queue: &Arc<Queue>,
@@ -231,7 +231,7 @@ fn start_accounting(
     Arc::new(accounting)
 }
 
-/// What reception asks of the other parts.
+/// The dependencies of ingress on the other components.
 fn around_ingress(
     queue: &Arc<Queue>,
     names: &Names,
@@ -254,7 +254,7 @@ fn around_ingress(
     }
 }
 
-/// Into how many the queue is split.
+/// The number of queue partitions.
 pub(super) fn partitions(queue: &Queue) -> u32 {
     let groups = queue.groups();
     let partitions = groups.iter().filter(|(group, _)| group.is_partition()).count();

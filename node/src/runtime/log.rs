@@ -1,8 +1,9 @@
-//! The log: `YYYY-MM-DD HH:MM:SS text` into `log-file`, or to standard error without one.
+//! The log writer. Lines have the form `YYYY-MM-DD HH:MM:SS text` and go to `log-file`, or to
+//! standard error if that is not set.
 //!
-//! Callers never wait: a line goes into a bounded channel, and a thread writes it. When the
-//! channel is full, or the disk refuses, lines are dropped and counted, and the count is logged as
-//! soon as there is room. Commands of operators (rotate, reload) are not dropped.
+//! Logging never blocks: lines go into a bounded channel, and a dedicated thread writes them. If
+//! the channel is full or a write fails, lines are dropped and counted, and the count is logged as
+//! soon as possible. Operator commands (rotate, reload) are never dropped.
 
 mod file;
 mod text;
@@ -22,18 +23,18 @@ use tracing::level_filters::LevelFilter;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
-/// Lines that may wait for the disk.
+/// Capacity of the channel of lines waiting to be written.
 const LINES_WAITING: usize = 16 * 1024;
 
-/// Commands that may wait; each has a caller who waits for its answer.
+/// Capacity of the command channel. Each command has a caller that waits for its result.
 const COMMANDS_WAITING: usize = 16;
 
-/// Where the log goes.
+/// The log's destination and rotation settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogSettings {
-    /// `log-file`; none is standard error.
+    /// `log-file`; `None` means standard error.
     pub path: Option<PathBuf>,
-    /// `log-rotate`: old files kept; 0 means that this program does not rotate.
+    /// `log-rotate`: the number of old files to keep. 0 means that mtad does not rotate the log.
     pub kept: u32,
     /// `log-auto-rotation`: rotate at midnight, local time.
     pub at_midnight: bool,
@@ -42,7 +43,7 @@ pub struct LogSettings {
 }
 
 impl LogSettings {
-    /// As configured.
+    /// Takes the settings from the server configuration.
     #[must_use]
     pub fn of(server: &Server) -> Self {
         Self {
@@ -54,7 +55,7 @@ impl LogSettings {
     }
 }
 
-/// What the thread is given besides lines.
+/// A control command for the writer thread.
 enum Command {
     Rotate(oneshot::Sender<io::Result<()>>),
     Configure(LogSettings, oneshot::Sender<io::Result<()>>),
@@ -62,10 +63,10 @@ enum Command {
     Stop,
 }
 
-/// What wakes the thread.
+/// An item in the channel that the writer thread blocks on.
 enum Item {
     Line(Timestamp, String),
-    /// Look at the commands.
+    /// Wakes the thread so that it checks for commands.
     Nudge,
 }
 
@@ -76,9 +77,9 @@ struct Queue {
     dropped: Arc<AtomicU64>,
 }
 
-/// What is worth a line, by where it comes from. Raft speaks about its own inner life (a message
-/// overtaken by an election, and after a failed write each group again); what concerns operators
-/// the queue says itself.
+/// The minimum level to log for an event's target. `openraft` is silenced because it logs internal
+/// details (a message superseded by an election, or a failed write once for every group); the queue
+/// logs what operators need to know.
 fn least(target: &str) -> LevelFilter {
     if target.starts_with("convoy") || target.starts_with("mta") {
         LevelFilter::INFO
@@ -89,7 +90,8 @@ fn least(target: &str) -> LevelFilter {
     }
 }
 
-/// Turns events into lines. Events of this program from `info` on, of libraries from `warn` on.
+/// A `tracing` layer that turns events into log lines: Convoy's from level `info`, and those of
+/// libraries from `warn`.
 #[derive(Debug)]
 pub struct LogLayer {
     queue: Arc<Queue>,
@@ -120,16 +122,17 @@ pub struct Log {
     thread: Mutex<Option<std::thread::JoinHandle<()>>>,
 }
 
-/// The log's thread is gone.
+/// The error for a writer thread that has exited.
 fn ended() -> io::Error {
     io::Error::other("the log has been closed")
 }
 
 impl Log {
-    /// Opens the log and starts its thread.
+    /// Opens the log and starts the writer thread.
     ///
     /// # Errors
-    /// The file cannot be opened, or the thread not be started.
+    ///
+    /// Fails if the file cannot be opened or the thread cannot be started.
     pub fn start(settings: LogSettings) -> io::Result<(Self, LogLayer)> {
         Self::start_with_room(settings, LINES_WAITING)
     }
@@ -147,51 +150,55 @@ impl Log {
         Ok((Self { queue, commands, thread: Mutex::new(Some(thread)) }, layer))
     }
 
-    /// Begins a new file: `log` becomes `log.1`, and so on. Without `log-rotate` it opens the file
-    /// again, so that another program may have moved it away.
+    /// Rotates the log: `log` becomes `log.1`, and so on. Without `log-rotate`, it only reopens the
+    /// file, which supports external rotation.
     ///
     /// # Errors
-    /// A file cannot be renamed or opened.
+    ///
+    /// Fails if a file cannot be renamed or opened.
     pub async fn rotate(&self) -> io::Result<()> {
         let (answer, answered) = oneshot::channel();
         self.command(Command::Rotate(answer))?;
         answered.await.map_err(|_| ended())?
     }
 
-    /// Puts a new configuration to use. When its file cannot be opened, the old one is kept.
+    /// Applies new settings.
     ///
     /// # Errors
-    /// The file cannot be opened.
+    ///
+    /// Fails if the new file cannot be opened. The old one then stays in use.
     pub async fn configure(&self, settings: LogSettings) -> io::Result<()> {
         let (answer, answered) = oneshot::channel();
         self.command(Command::Configure(settings, answer))?;
         answered.await.map_err(|_| ended())?
     }
 
-    /// Waits until all lines so far are written.
+    /// Waits until all lines logged so far are written.
     ///
     /// # Errors
-    /// The log has been closed.
+    ///
+    /// Fails if the log has been closed.
     pub async fn flush(&self) -> io::Result<()> {
         let (answer, answered) = oneshot::channel();
         self.command(Command::Flush(answer))?;
         answered.await.map_err(|_| ended())
     }
 
-    /// Writes what waits and ends the thread. Blocks for as long as the disk takes.
+    /// Writes the pending lines and stops the thread. Blocks until the writes are done.
     pub fn stop(&self) {
         let thread = self.thread.lock().take();
         if let Some(thread) = thread
             && self.command(Command::Stop).is_ok()
         {
-            // A panic of the thread has been printed already, and there is no log to tell it to.
+            // If the thread panicked, the panic has already been printed, and there is no log left
+            // to report it to.
             let _panicked = thread.join();
         }
     }
 
     fn command(&self, command: Command) -> io::Result<()> {
         self.commands.try_send(command).map_err(|_| ended())?;
-        // A full channel means that the thread is awake.
+        // If the channel is full, the thread is already awake.
         let _full = self.queue.lines.try_send(Item::Nudge);
         Ok(())
     }

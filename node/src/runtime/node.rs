@@ -1,7 +1,7 @@
-//! A node: what is started in which order, and stopped in which order.
+//! Startup and shutdown order of a node.
 //!
-//! Start: store and Raft groups (`opened`), what takes, keeps and sends mail (`parts`), and what is
-//! told of it. Stop: the other way round.
+//! Startup opens the store and the Raft groups, then starts the components that accept, store and
+//! send mail, and finally the admin and monitoring interfaces. Shutdown proceeds in reverse.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -39,13 +39,14 @@ use super::startup::Opened;
 use super::threads::Threads;
 use super::{open_files, readiness, say};
 
-/// How long clients and sessions may take to finish what they began.
+/// How long inbound clients and outbound sessions may take to finish at shutdown.
 pub(super) const GRACE: Duration = Duration::from_secs(60);
-/// The same where nothing can be recorded any more: no majority answers.
+/// The shutdown grace period when there is no quorum, so that nothing can be committed anyway.
 const STUCK_GRACE: Duration = Duration::from_secs(3);
-/// How long rows may take to reach the collector at a stop; what is left waits in the store.
+/// How long shutdown waits for accounting rows to reach the collector. Any remaining rows stay in
+/// the store.
 const ACCOUNTING_GRACE: Duration = Duration::from_secs(10);
-/// How often actors are looked after.
+/// How often to check for actors that need to be restarted.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 /// A running node.
@@ -55,23 +56,24 @@ pub(super) struct Node {
     rpc: Rpc,
     cluster: ClusterRpc,
     stewardship: Stewardship,
-    /// `health-listener`, to the end: probes see that the node stops.
+    /// The `health-listener`. It stays open during shutdown, so that probes see the node stopping.
     probes: Option<Probes>,
-    /// Lets readiness be reported, which follows the lines of [`Self::announce`].
+    /// Signals that readiness may be reported, which must follow the output of [`Self::announce`].
     announced: Arc<Notify>,
-    /// Where the web monitor was opened at the start.
+    /// The addresses on which the web monitor listened at startup.
     web: Vec<SocketAddr>,
-    /// Where the dummy service was opened at the start.
+    /// The address on which the SMTP sink listened at startup.
     dummy: Option<SocketAddr>,
 }
 
 impl Node {
-    /// Starts everything else in order.
+    /// Starts the rest of the node, in order.
     pub(super) async fn start(opened: Opened, log: Arc<Log>, threads: &Threads) -> Result<Self> {
         let runtime = threads.runtime();
-        // Before mail is sent: a queue that leads there would be refused, and wait.
+        // Bind the sink before mail is sent, or a queue that routes to it would fail to connect and
+        // wait for a retry.
         let dummy = sink::bind(&opened.config);
-        // What changes after this look is read once more.
+        // Take the snapshot first, so that any later change to the files triggers a reload.
         let files = Stamps::named_by(&opened.config);
         let (parts, mut tasks) = Parts::start(opened, log, threads).await?;
         if let Some(warning) = open_files::check(&parts.started_with)
@@ -81,7 +83,7 @@ impl Node {
         }
         parts.certificates.read(files);
         parts.certificates.loaded(&parts.config.load());
-        // Like clients, it is served until the node stops.
+        // Like SMTP clients, the pickup directory is served until the node has stopped.
         tasks.doubting.push(runtime.spawn(parts.ingress.pick_up()));
         let asked = Arc::new(admin::of(&parts));
         tasks.watching.extend(look_after(&parts, &asked));
@@ -91,7 +93,7 @@ impl Node {
         let stewardship = Stewardship::begin(&parts);
         let (web, following) = web::start(&parts, &asked);
         tasks.watching.push(following);
-        // Sessions of a rehearsal go on until they have ended.
+        // The sink stays up until the outbound sessions of a load test have ended.
         let (dummy, following) = sink::start(&parts, threads.arbiters(), dummy);
         tasks.doubting.push(following);
         drop(inside);
@@ -102,26 +104,26 @@ impl Node {
         let rpc = runtime
             .spawn(async move { Rpc::start(socket, asked, &accounting, queue).await })
             .await
-            .context("the runtime ended")??;
+            .context("the async runtime has shut down")??;
         Ok(Self { parts, tasks, rpc, cluster, stewardship, probes, announced, web, dummy })
     }
 
-    /// Says on standard output where the node listens and where it writes. `mtad: ready` follows
-    /// when it accepts mail.
+    /// Prints where the node listens and where it writes to standard output. `mtad: ready` follows
+    /// once it accepts mail.
     pub(super) fn announce(&self) {
         let config = self.parts.config.load();
         for (listener, address) in config.listeners.iter().zip(self.parts.ingress.addresses()) {
             let how = match (listener.immediate_tls, &listener.tls) {
-                (true, _) => "TLS at once",
+                (true, _) => "implicit TLS",
                 (false, Some(_)) => "STARTTLS where the source allows it",
-                (false, None) => "in clear",
+                (false, None) => "plaintext",
             };
             say(format_args!("mtad: smtp on {address} ({how})"));
         }
         for address in self.parts.ingress.addresses().into_iter().skip(config.listeners.len()) {
             say(format_args!("mtad: transmissions api on {address}"));
         }
-        // Whoever reads this need not know where the node was started.
+        // Print absolute paths, since the reader may not know the node's working directory.
         let here = std::env::current_dir().unwrap_or_default();
         say(format_args!(
             "mtad: mtactl --socket {}",
@@ -148,7 +150,7 @@ impl Node {
             say(format_args!("mtad: web monitor on http://{address}/ui"));
         }
         if let Some(address) = self.dummy {
-            say(format_args!("mtad: dummy smtp on {address} (throws all mail away)"));
+            say(format_args!("mtad: dummy smtp on {address} (discards all mail)"));
         }
         if let Some(hint) = bootstrap::next_step(&self.parts) {
             say(format_args!("mtad: {hint}"));
@@ -157,20 +159,20 @@ impl Node {
         self.announced.notify_one();
     }
 
-    /// Reads the configuration again; what there is to say goes to the log.
+    /// Reloads the configuration in a background task. Diagnostics go to the log.
     pub(super) fn reload_in_background(&self) {
         let parts = Arc::clone(&self.parts);
         self.parts.runtime.spawn(async move {
-            // The findings are in the log already.
+            // The diagnostics have already been logged.
             let _ = reload::reload(&parts).await;
         });
     }
 
-    /// Stops in order. After a failure of the store nothing waits for it any more.
+    /// Shuts the node down in order. After a store failure, no step waits for the store.
     pub(super) async fn stop(self, ended: Ended) {
         let failed = ended != Ended::Asked;
         info!("mtad stopping");
-        // systemd would kill a process that said so and then runs on.
+        // systemd would kill a process that reports that it is stopping and then keeps running.
         if ended != Ended::Repairing {
             health::tell(NotifyState::Stopping);
         }
@@ -178,7 +180,8 @@ impl Node {
         parts.set_state(RunState::Stopping);
         self.tasks.watching.iter().for_each(JoinHandle::abort);
         self.stewardship.end();
-        // Whoever leads next sends at once; clients may take longer to finish.
+        // Transfer leadership while clients finish, so that the new leaders can start sending at
+        // once.
         let grace = if failed { Duration::ZERO } else { GRACE };
         let stuck = Notify::new();
         let leaving = async {
@@ -198,7 +201,7 @@ impl Node {
         let clients = async {
             tokio::select! {
                 () = parts.ingress.drain(grace) => {}
-                // They wait for commits that do not come.
+                // Without a quorum, clients are waiting for commits that will never complete.
                 () = stuck.notified() => parts.ingress.drain(STUCK_GRACE).await,
             }
         };
@@ -211,7 +214,8 @@ impl Node {
             let drained = parts.accounting.drain();
             let grace = if is_stuck { STUCK_GRACE } else { ACCOUNTING_GRACE };
             if tokio::time::timeout(grace, drained).await.is_err() {
-                warn!("some accounting rows wait in the store for the next start");
+                warn!("some accounting rows were not collected in time; they stay in the store \
+                     until the next start");
             }
         }
         parts.accounting.stop().await;
@@ -220,7 +224,7 @@ impl Node {
         drop(self.probes);
         let queue = Arc::clone(&parts.queue);
         if parts.runtime.spawn(async move { queue.shutdown().await }).await.is_err() {
-            warn!("the queue did not stop in order");
+            warn!("the queue did not shut down cleanly");
         }
         self.cluster.stop().await;
         info!("mtad stopped");
@@ -228,7 +232,8 @@ impl Node {
     }
 }
 
-/// Once the returned signal is given, lets clients in as soon as mail can be stored, and reports it.
+/// Spawns the task that admits clients as soon as mail can be stored, and reports readiness. It
+/// starts when the returned signal is notified.
 fn begin_to_serve(parts: &Arc<Parts>, asked: &Ports, tasks: &mut Tasks) -> Arc<Notify> {
     let announced = Arc::new(Notify::new());
     let signal = Arc::clone(&announced);
@@ -241,7 +246,8 @@ fn begin_to_serve(parts: &Arc<Parts>, asked: &Ports, tasks: &mut Tasks) -> Arc<N
     announced
 }
 
-/// Looks after the node, and shares what it knows with others, until it stops.
+/// Spawns the maintenance tasks and those that share state with other nodes. They run until
+/// shutdown.
 fn look_after(parts: &Arc<Parts>, asked: &Ports) -> Vec<JoinHandle<()>> {
     let Parts { runtime, queue, delivery, config, names, .. } = &**parts;
     let (ingress, sending) = (Arc::clone(&asked.ingress), Arc::clone(&asked.delivery));
@@ -270,7 +276,7 @@ fn look_after(parts: &Arc<Parts>, asked: &Ports) -> Vec<JoinHandle<()>> {
     tasks
 }
 
-/// Makes actors again that ended by a panic: actix does not.
+/// Restarts actors that panicked, which actix does not do itself.
 async fn watch_actors(parts: Arc<Parts>) {
     let mut tick = tokio::time::interval(WATCH_EVERY);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);

@@ -6,10 +6,11 @@ use convoy_config::Config;
 use rustix::process::{Resource, getrlimit};
 use tracing::{info, warn};
 
-/// Assumed to be open when `/proc` cannot be read.
+/// The number of descriptors assumed to be open if `/proc` cannot be read.
 const OPEN_ESTIMATE: u32 = 64;
 
-/// Splits the limit on open files. To be called once the threads run and before the store is opened.
+/// Divides the limit on open files between the store and connections. Must be called after the
+/// threads have started and before the store is opened.
 pub(super) fn install_budget() {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let budget = Budget::new(limit, process_metrics::open_descriptors().unwrap_or(OPEN_ESTIMATE));
@@ -18,12 +19,12 @@ pub(super) fn install_budget() {
     info!("{limit} files may be open: {store} are reserved for the store, {pool} for connections");
 }
 
-/// RocksDB's `max_open_files` under the budget in force; -1, no limit, without one.
+/// RocksDB's `max_open_files` under the current budget, or -1 (unlimited) if there is no budget.
 pub(super) fn for_store() -> i32 {
     descriptors::budget().map_or(-1, Budget::max_open_files)
 }
 
-/// Logs and returns a warning when the limits of `config` exceed the budget in force.
+/// Logs and returns a warning if the connection limits in `config` exceed the current budget.
 pub(super) fn check(config: &Config) -> Option<String> {
     let warning = shortfall(descriptors::budget()?, config)?;
     warn!("{warning}");
@@ -70,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn the_warning_names_the_directives_and_a_limit_that_is_enough() {
+    fn the_warning_names_the_directives_and_a_sufficient_limit() {
         let text = warning(1024, "").unwrap();
         assert!(text.starts_with("total-max-smtp-in 100 and total-max-smtp-out 1200"), "{text}");
         assert!(text.contains("1024 open files") && text.contains("limit to 2048"), "{text}");
@@ -79,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dummy_service_counts() {
+    fn the_smtp_sink_counts_against_the_budget() {
         let limits = "total-max-smtp-in 400\ntotal-max-smtp-out 100\n";
         assert_eq!(warning(1024, limits), None);
         let text = warning(1024, &format!("{limits}dummy-smtp-port 2525\n")).unwrap();

@@ -1,10 +1,10 @@
-//! Opens the listeners to clients once mail can be stored, and reports readiness to standard output,
-//! the log and the service manager.
+//! Startup readiness: opens the listeners to clients once mail can be stored, and reports readiness
+//! to standard output, the log and the service manager.
 //!
-//! A node starts with its listeners on hold: clients connect, but are not greeted. The hold ends when a
-//! partition has a leader and the node has caught up with the `meta` group, whose old entries could
-//! otherwise make it drop clients that it has greeted. Without a leader, clients get `421` after
-//! [`PATIENCE`].
+//! A node starts with its listeners on hold, so clients can connect but get no greeting. The hold
+//! ends when a partition has a leader and the node has caught up with the `meta` group, whose old
+//! entries could otherwise make it drop clients that it has already greeted. If there is no leader
+//! after `HOLD_TIMEOUT`, clients get `421`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,11 +24,11 @@ use super::say;
 
 /// How long clients are kept waiting for the greeting. An election takes a second or two.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Between checks while the node starts.
+/// Polling interval while the node is starting.
 const STARTING_STEP: Duration = Duration::from_millis(10);
-/// Between checks while it waits for other nodes or for an operator.
+/// Polling interval while the node waits for other nodes or for an operator.
 const WAITING_STEP: Duration = Duration::from_millis(100);
-/// Between updates of the status that the service manager shows.
+/// Interval between updates of the status that the service manager shows.
 const STATUS_STEP: Duration = Duration::from_secs(1);
 
 /// Ends the hold on the listeners.
@@ -40,7 +40,7 @@ pub(super) async fn open(parts: Arc<Parts>) {
             sleep(WAITING_STEP).await;
         }
     };
-    // Partitions store mail even while the meta group has no majority.
+    // Partitions can store mail even while the `meta` group has no quorum.
     if timeout(PATIENCE, starting).await.is_err() && !health::has_leader(&parts) {
         parts.ingress.end_hold(true);
         leader_known(&parts, WAITING_STEP).await;
@@ -55,8 +55,8 @@ async fn leader_known(parts: &Arc<Parts>, step: Duration) {
     }
 }
 
-/// Prints `mtad: ready` when mail is accepted for the first time, and until then what the node waits
-/// for. Keeps the status of the service manager current until it is aborted.
+/// Prints `mtad: ready` when the node first accepts mail, and until then prints what it is waiting
+/// for. Keeps the service manager's status up to date until the task is aborted.
 pub(super) async fn report(parts: Arc<Parts>, node: Arc<dyn RuntimePort>) {
     while parts.ingress.is_on_hold() {
         sleep(STARTING_STEP).await;
@@ -70,8 +70,9 @@ pub(super) async fn report(parts: Arc<Parts>, node: Arc<dyn RuntimePort>) {
             }
             let status = refusing.map_or("ready".to_owned(), |why| format!("not ready: {why}"));
             health::tell(NotifyState::Status(&status));
-            // The start job ends here even if the node waits for a quorum or a configuration: these
-            // come from commands that run after `systemctl start` has returned.
+            // Complete systemd's start job even if the node still lacks a quorum or a
+            // configuration, because the commands that provide them run after `systemctl start` has
+            // returned.
             if reported.is_none() {
                 health::tell(NotifyState::Ready);
             }
@@ -89,7 +90,7 @@ fn print(refusing: Option<Unready>) {
             say("mtad: ready");
         }
         Some(why) => {
-            warn!("mtad is running but accepts no mail yet: {why}");
+            warn!("mtad is running but not accepting mail yet: {why}");
             say(format_args!("mtad: not ready: {why}"));
         }
     }

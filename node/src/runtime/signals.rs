@@ -1,4 +1,4 @@
-//! What ends a node or makes it read its configuration again.
+//! Signal handling: the events that stop a node or reload its configuration.
 
 use anyhow::{Context, Result};
 use convoy_store::db::FatalHook;
@@ -8,18 +8,18 @@ use tracing::{error, info};
 
 use super::node::Node;
 
-/// Why the node is to stop.
+/// The reason for stopping the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ended {
     /// SIGTERM or SIGINT.
     Asked,
-    /// The store failed: nothing may be written any more.
+    /// The store failed, so nothing more may be written.
     Failed,
     /// The store is damaged, and a restart repairs it.
     Repairing,
 }
 
-/// The signals of the process and the store's failure.
+/// Listens for process signals and for fatal errors of the store.
 pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
@@ -29,7 +29,7 @@ pub(super) struct Signals {
 }
 
 impl Signals {
-    /// Begins to listen.
+    /// Installs the signal handlers.
     pub(super) fn listen() -> Result<Self> {
         let (report, failed) = mpsc::channel(1);
         let failure = FatalHook::new(move |reason| {
@@ -46,36 +46,36 @@ impl Signals {
         })
     }
 
-    /// What the store calls when it fails.
+    /// The hook that the store calls on a fatal error.
     pub(super) fn failure(&self) -> FatalHook {
         self.failure.clone()
     }
 
-    /// Waits until a node that is still starting is to stop.
+    /// Waits for a reason to stop while the node is still starting.
     pub(super) async fn ended(&mut self) -> Ended {
         tokio::select! {
             _ = self.terminate.recv() => Ended::Asked,
             _ = self.interrupt.recv() => Ended::Asked,
             Some(reason) = self.failed.recv() => {
-                eprintln!("mtad: stopping, because the node cannot go on: {reason}");
+                eprintln!("mtad: stopping after a fatal error: {reason}");
                 Ended::Failed
             }
         }
     }
 
-    /// Waits until the node is to stop; reloads on SIGHUP.
+    /// Waits for a reason to stop, reloading the configuration on SIGHUP.
     pub(super) async fn wait(&mut self, node: &Node) -> Ended {
         loop {
             tokio::select! {
                 _ = self.terminate.recv() => return Ended::Asked,
                 _ = self.interrupt.recv() => return Ended::Asked,
                 _ = self.hangup.recv() => {
-                    info!("SIGHUP: reading the configuration again");
+                    info!("SIGHUP: reloading the configuration");
                     node.reload_in_background();
                 }
                 Some(reason) = self.failed.recv() => {
-                    error!("stopping, because the node cannot go on: {reason}");
-                    eprintln!("mtad: stopping, because the node cannot go on: {reason}");
+                    error!("stopping after a fatal error: {reason}");
+                    eprintln!("mtad: stopping after a fatal error: {reason}");
                     return Ended::Failed;
                 }
             }

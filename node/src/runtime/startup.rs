@@ -1,4 +1,4 @@
-//! The first half of a start: what may have to wait for other nodes.
+//! The first phase of startup: the steps that may have to wait for other nodes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,12 +22,13 @@ use tokio::runtime::Handle;
 use super::config::versions::{self, Opening};
 use super::store::repair;
 
-/// Until this much time has passed, a submission is answered only with its commit.
+/// How long a submission waits for its commit before the client gets an error.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A node whose queue is open and whose configuration is known. No mail comes or goes yet.
+/// A node whose queue is open and whose configuration is known, but which does not yet accept or
+/// send mail.
 pub(super) struct Opened {
-    /// Its own file.
+    /// The node's own configuration file.
     pub(super) path: PathBuf,
     pub(super) credentials: Arc<Credentials>,
     pub(super) foundation: Foundation,
@@ -38,7 +39,7 @@ pub(super) struct Opened {
 }
 
 impl Opened {
-    /// Opens the queue, and waits for other nodes where it has to.
+    /// Opens the queue, waiting for other nodes if necessary.
     pub(super) async fn new(
         opening: Opening,
         credentials: &Arc<Credentials>,
@@ -46,7 +47,7 @@ impl Opened {
         fatal: FatalHook,
         damage: &DamageLog,
     ) -> Result<Self> {
-        let base = std::env::current_dir().context("the working directory is gone")?;
+        let base = std::env::current_dir().context("cannot determine the working directory")?;
         let local = &opening.local;
         let foundation = Foundation::new(base, local.server.spool.join("accounting"))
             .reporting_to(damage.clone(), credentials.card().is_some());
@@ -61,17 +62,17 @@ impl Opened {
         runtime.spawn(repair::record_peers(spool.clone(), Arc::downgrade(&queue)));
         let path = opening.path.clone();
         let settled = versions::settle(opening, Arc::clone(credentials), Arc::clone(&queue));
-        let (config, in_force) = runtime.spawn(settled).await.context("the runtime ended")??;
+        let (config, in_force) = runtime.spawn(settled).await.context("the async runtime has shut down")??;
         let credentials = Arc::clone(credentials);
         Ok(Self { path, credentials, foundation, peers, queue, config, in_force })
     }
 }
 
-/// How the queue of a node is opened.
+/// Builds the options for opening the node's queue.
 ///
 /// # Errors
 ///
-/// When it is gone, and should be there.
+/// Fails if the node is a cluster member that has run before, but its store is missing.
 pub(super) fn options(
     config: &Config,
     credentials: &Credentials,
@@ -80,15 +81,15 @@ pub(super) fn options(
     fatal: FatalHook,
     dir: PathBuf,
 ) -> Result<QueueOptions> {
-    // A node that never heard of a cluster is the first one of its own.
+    // A node that has never joined a cluster is the first node of its own.
     let card = credentials.card();
     let card = card.as_ref();
     let is_empty = std::fs::read_dir(&dir).map_or(true, |mut files| files.next().is_none());
     if let Some(card) = card.filter(|card| card.started && is_empty) {
         bail!(
-            "{} of cluster {} has lost its queue: {} is gone. Under its number it would break \
-             promises that it made to the others. Empty {} and join as a new node, with a token \
-             of `mtactl cluster token --replaces {}`",
+            "{} of cluster {} has lost its queue: {} is missing. Restarting with the same node \
+             id would break its Raft guarantees to the other nodes. Empty {} and join as a new \
+             node, with a token from `mtactl cluster token --replaces {}`",
             card.node,
             card.cluster,
             dir.display(),
@@ -120,12 +121,12 @@ async fn open_queue(
     runtime: &Handle,
 ) -> Result<Arc<Queue>> {
     let opening = runtime.spawn(Queue::open_reporting(options, damage.clone()));
-    let opened = opening.await.context("the runtime ended")?;
+    let opened = opening.await.context("the async runtime has shut down")?;
     let opened = opened.with_context(|| format!("cannot open the queue in {}", spool.display()))?;
     let credentials = Arc::clone(credentials);
     runtime
         .spawn_blocking(move || credentials.note_started())
         .await
-        .context("the runtime ended")??;
+        .context("the async runtime has shut down")??;
     Ok(opened)
 }

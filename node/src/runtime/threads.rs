@@ -10,18 +10,19 @@ use anyhow::{Context, Result};
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
 
-/// How long tasks may take to reach a point where they can be dropped.
+/// How long shutdown waits for tasks to reach a point where they can be dropped.
 const TASKS_GRACE: Duration = Duration::from_secs(5);
 
-/// The runtime has little to do, but for many: with a thread per core, most of it would be waking
-/// one another.
+/// CPU cores per worker thread of the runtime. It runs many small tasks, so with one thread per
+/// core, most of its CPU time would go into threads waking each other.
 const CORES_PER_WORKER: usize = 2;
 
-/// A timer that rings before all others has its thread woken by a system call, awake or not. Where one
-/// rings so soon anyway, those of commands and messages are never the first.
+/// Period of a dummy timer on each arbiter. Setting a timer that expires before all others costs a
+/// system call to wake the thread, even if it is already awake. With this timer always pending, the
+/// timeouts of commands and messages are never the earliest.
 const TICK: Duration = Duration::from_millis(100);
 
-/// All threads but those of the store.
+/// All threads of the node except those of the store.
 pub(super) struct Threads {
     system: Mutex<SystemRunner>,
     runtime: Runtime,
@@ -35,7 +36,7 @@ async fn tick() {
 }
 
 impl Threads {
-    /// Starts them.
+    /// Starts the runtime and the arbiters.
     pub(super) fn start() -> Result<Self> {
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -65,15 +66,16 @@ impl Threads {
         self.arbiters.iter().map(Arbiter::handle).collect()
     }
 
-    /// Ends them. What still runs is dropped: everything that matters was stopped before. That is
-    /// waited for, since a task may hold the store, which must be closed before the process ends.
+    /// Stops all threads. Remaining tasks are dropped, since all important work was stopped
+    /// earlier. This waits for them to be dropped, because a task may hold the store, which must be
+    /// closed before the process exits.
     pub(super) fn stop(self) {
         for arbiter in &self.arbiters {
             arbiter.stop();
         }
         for arbiter in self.arbiters {
             if arbiter.join().is_err() {
-                tracing::error!("an arbiter ended by a panic");
+                tracing::error!("an arbiter thread panicked");
             }
         }
         self.runtime.shutdown_timeout(TASKS_GRACE);

@@ -1,22 +1,23 @@
-//! Where a domain wants its reports: the TXT record at `_smtp._tls.<domain>` (RFC 8460 3).
+//! The TLSRPT TXT record at `_smtp._tls.<domain>`, which says where a domain wants its reports sent
+//! (RFC 8460 3).
 
 use data_encoding::HEXUPPER_PERMISSIVE;
 
-/// Places of one record that are used.
+/// Maximum number of destinations to use from one record.
 const PLACES_MAX: usize = 8;
 
-/// A place.
+/// A report destination from the `rua` field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// An address of mail.
+    /// An email address.
     Mail(String),
-    /// A web server: name, port, path with its query.
+    /// An HTTPS endpoint.
     Https {
-        /// Lower case.
+        /// The host name, in lower case.
         host: String,
-        /// 443 unless given.
+        /// The port; 443 by default.
         port: u16,
-        /// Begins with a slash.
+        /// The path and query, starting with a slash.
         path: String,
     },
 }
@@ -31,8 +32,8 @@ impl std::fmt::Display for Place {
     }
 }
 
-/// The places that the TXT records of a domain name. Other records at the name do not count; two
-/// of TLS reports count as none.
+/// Extracts the report destinations from a domain's TXT records. Unrelated records are ignored, and
+/// multiple TLSRPT records count as none.
 pub fn places<'a>(records: impl IntoIterator<Item = &'a str>) -> Vec<Place> {
     let is_ours = |record: &&str| {
         record.split(';').next().is_some_and(|first| first.trim_end() == "v=TLSRPTv1")
@@ -76,7 +77,7 @@ fn is_host(name: &str) -> bool {
     name.len() <= 253 && name.split('.').all(label)
 }
 
-/// Without `%XX`; none when that is no text.
+/// Decodes percent-encoding. Returns `None` if it is malformed or the result is not UTF-8.
 fn decoded(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
@@ -97,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_names_places() {
+    fn destinations_are_parsed_from_the_record() {
         let check = |records: &[&str], expected: &[&str]| {
             let found: Vec<_> =
                 places(records.iter().copied()).iter().map(ToString::to_string).collect();

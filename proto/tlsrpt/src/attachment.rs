@@ -1,8 +1,7 @@
-//! The report among the parts of a mail (RFC 2045, RFC 2046).
+//! Extraction of a TLS report attachment from a MIME message (RFC 2045, RFC 2046).
 //!
-//! The mail is read from front to back, and no tree is made of it. `MessageParser::parse` makes
-//! one: messages within messages, of which a mail may hold hundreds of thousands, overflow the
-//! stack.
+//! The message is scanned sequentially without building a tree. `MessageParser::parse` builds one,
+//! and overflows the stack on a message with hundreds of thousands of nested messages.
 
 use std::borrow::Cow;
 
@@ -11,15 +10,16 @@ use mail_parser::{MessageParser, MessagePart, MimeHeaders as _};
 
 use crate::Unreadable;
 
-/// Parts that are looked at, with those that hold others. A mail with a report has three of them,
-/// and a few more where it was forwarded.
+/// Maximum number of parts to examine, including containers. A report message has three, or a few
+/// more if it was forwarded.
 const PARTS_MAX: usize = 50;
 
-/// What the first part holds that is a report; also looks into mails that were forwarded as such.
+/// The content of the first part that is a report. Messages forwarded as attachments are searched
+/// too.
 pub(crate) fn report_in(mail: &[u8]) -> Result<Cow<'_, [u8]>, Unreadable> {
     let parser = MessageParser::default();
     let mut stream = MessageStream::new(mail);
-    // Of the parts that hold the one that is read, the innermost last.
+    // The boundaries of the enclosing multiparts, innermost last.
     let mut boundaries: Vec<String> = Vec::new();
     for _ in 0..PARTS_MAX {
         let mut part = MessagePart::default();
@@ -31,7 +31,7 @@ pub(crate) fn report_in(mail: &[u8]) -> Result<Cow<'_, [u8]>, Unreadable> {
             return Ok(content(&part, &mut stream, boundary.as_bytes()));
         }
         if is_open_message(&part) {
-            // Its header comes next.
+            // The embedded message's header comes next.
             continue;
         }
         boundaries.extend(boundary_of(&part));
@@ -42,7 +42,8 @@ pub(crate) fn report_in(mail: &[u8]) -> Result<Cow<'_, [u8]>, Unreadable> {
     Err(Unreadable::TooManyParts(PARTS_MAX))
 }
 
-/// Senders that name the type wrongly name the file rightly.
+/// Whether a part is a report. The file name is checked too, because some senders use the wrong
+/// content type.
 fn is_report(part: &MessagePart<'_>) -> bool {
     let subtype = part.content_type().and_then(|kind| kind.subtype()).unwrap_or_default();
     let file = part.attachment_name().unwrap_or_default().to_ascii_lowercase();
@@ -51,25 +52,25 @@ fn is_report(part: &MessagePart<'_>) -> bool {
         || file.ends_with(".json")
 }
 
-/// A mail within the mail, as it stands: it must not be encoded (RFC 2046 5.2.1).
+/// Whether a part is an embedded message without transfer encoding, as RFC 2046 5.2.1 requires.
 fn is_open_message(part: &MessagePart<'_>) -> bool {
     let is_message = ["rfc822", "global"].iter().any(|sub| part.is_content_type("message", sub));
     is_message && !matches!(encoding(part).as_str(), "base64" | "quoted-printable")
 }
 
-/// What stands between the parts of a part that holds others.
+/// The boundary of a multipart.
 fn boundary_of(part: &MessagePart<'_>) -> Option<String> {
     let kind = part.content_type().filter(|kind| kind.ctype().eq_ignore_ascii_case("multipart"))?;
     kind.attribute("boundary").map(ToOwned::to_owned)
 }
 
-/// Goes to the header of the next part, if there is one.
+/// Advances to the header of the next part. Returns false if there is none.
 fn go_to_next(stream: &mut MessageStream<'_>, boundaries: &mut Vec<String>) -> bool {
     while let Some(boundary) = boundaries.last() {
         if stream.seek_next_part(boundary.as_bytes()) && !stream.is_multipart_end() {
             return true;
         }
-        // These parts have ended, or the mail was cut: what holds them goes on.
+        // This multipart has ended or was truncated, so continue with the enclosing one.
         boundaries.pop();
     }
     false
@@ -79,7 +80,7 @@ fn encoding(part: &MessagePart<'_>) -> String {
     part.content_transfer_encoding().unwrap_or_default().to_ascii_lowercase()
 }
 
-/// What a part holds whose header was read just now.
+/// Decodes the content of the part whose header was just read.
 fn content<'m>(
     part: &MessagePart<'_>,
     stream: &mut MessageStream<'m>,

@@ -1,4 +1,4 @@
-//! A report as bytes: packed for the way, and whatever a file may hold when one is received.
+//! Encoding and decoding of TLS reports: gzip for sending, and mail, gzip or JSON for reading.
 
 use std::io::{Read as _, Write as _};
 
@@ -8,14 +8,15 @@ use flate2::write::GzEncoder;
 
 use crate::{Report, Unreadable, attachment};
 
-/// Bytes of a file or mail that are looked at.
+/// Maximum size of an input file or message.
 pub const PACKED_MAX: usize = 16 << 20;
-/// Bytes of a report as JSON: some kilobytes unpack to gigabytes.
+/// Maximum size of a report's JSON after decompression. A few kilobytes of gzip can expand to
+/// gigabytes.
 const JSON_MAX: usize = 32 << 20;
-/// How a gzip file begins.
+/// The gzip magic number.
 const GZIP: &[u8] = &[0x1f, 0x8b];
 
-/// The report's JSON, packed with gzip.
+/// The report's JSON, compressed with gzip.
 #[must_use]
 pub fn pack(report: &Report) -> Vec<u8> {
     let json = report.to_json().to_string();
@@ -26,10 +27,11 @@ pub fn pack(report: &Report) -> Vec<u8> {
     packer.finish().unwrap_or_default()
 }
 
-/// Reads a report from a mail, a gzip file or JSON, whichever it is.
+/// Reads a report from a mail message, a gzip file or JSON, detecting the format.
 ///
 /// # Errors
-/// When it is none of them, or holds no report.
+///
+/// Fails if the input has none of these formats or contains no report.
 pub fn open(bytes: &[u8]) -> Result<Report, Unreadable> {
     if bytes.len() > PACKED_MAX {
         return Err(Unreadable::TooLarge(PACKED_MAX));
@@ -109,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn every_form_is_read() {
+    fn mail_gzip_and_json_are_all_read() {
         let json = report().to_json().to_string();
         let with_mark = format!("\u{feff}{json}");
         let inner = mail();
@@ -128,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_damaged_is_refused() {
+    fn damaged_input_is_rejected() {
         let whole = pack(&report());
         assert!(matches!(open(&whole[..whole.len() / 2]), Err(Unreadable::Gzip(_))));
         assert!(matches!(open(b"{\"policies\": ["), Err(Unreadable::Json(_))));
@@ -138,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mail_of_many_parts_is_not_followed_to_its_end() {
+    fn the_number_of_examined_parts_is_limited() {
         let messages = "Content-Type: message/rfc822\r\n\r\n".repeat(300_000);
         let multipart = "Content-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n";
         for mail in [&messages, &multipart.repeat(300_000)] {
@@ -150,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_that_were_cut_do_not_hide_those_behind_them() {
+    fn a_truncated_multipart_does_not_hide_later_parts() {
         let json = report().to_json().to_string();
         let mail = format!(
             "Content-Type: multipart/mixed; boundary=outer\n\n--outer\n\
@@ -161,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bomb_does_not_fill_the_memory() {
+    fn a_gzip_bomb_is_rejected() {
         let mut packer = GzEncoder::new(Vec::new(), Compression::best());
         packer.write_all(b"{").unwrap();
         for _ in 0..64 {

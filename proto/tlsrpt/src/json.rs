@@ -1,10 +1,10 @@
-//! A report as JSON (RFC 8460 4.4), in both directions.
+//! Conversion of TLS reports to and from JSON (RFC 8460 4.4).
 
 use serde_json::{Map, Value, json};
 
 use crate::{Failure, PolicyReport, Report, Unreadable};
 
-/// Policies and kinds of failures of one report that are read; further ones are left out.
+/// Maximum number of entries to read from each list in a report. Further entries are ignored.
 const LIST_MAX: usize = 10_000;
 
 impl Report {
@@ -23,7 +23,8 @@ impl Report {
     /// Reads a report from JSON.
     ///
     /// # Errors
-    /// When a field without which it says nothing is missing.
+    ///
+    /// Fails if an essential field (`policies` or `policy`) is missing.
     pub fn from_json(value: &Value) -> Result<Self, Unreadable> {
         let range = &value["date-range"];
         let policies = value["policies"].as_array().ok_or(Unreadable::Field("policies"))?;
@@ -38,7 +39,7 @@ impl Report {
     }
 }
 
-/// Fields that say nothing are left out.
+/// Converts one policy to JSON, omitting empty optional fields.
 fn policy_json(policy: &PolicyReport) -> Value {
     let mut about = Map::new();
     about.insert("policy-type".to_owned(), json!(policy.kind));
@@ -128,7 +129,7 @@ fn texts(value: &Value) -> Vec<String> {
     }
 }
 
-/// Some write `4.0`, or put the number into quotes.
+/// Reads a count leniently: some senders write `4.0` or put the number in quotes.
 fn number(value: &Value) -> u64 {
     let text = text(value);
     let whole = text.trim().trim_end_matches('0').strip_suffix('.');
@@ -139,7 +140,7 @@ fn number(value: &Value) -> u64 {
 mod tests {
     use super::*;
 
-    /// The example of RFC 8460, appendix B, with its slips.
+    /// The example of RFC 8460 appendix B, including its deviations from the schema.
     const EXAMPLE: &str = r#"{
       "organization-name": "Company-X",
       "date-range": {
@@ -176,7 +177,7 @@ mod tests {
     }"#;
 
     #[test]
-    fn the_example_of_the_standard_is_read() {
+    fn the_rfc_example_is_parsed() {
         let value = serde_json::from_str(EXAMPLE).unwrap();
         let report = Report::from_json(&value).unwrap();
         let policy = &report.policies[0];
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_report_is_refused() {
+    fn json_without_policies_is_rejected() {
         let check = |text: &str, field| {
             let value = serde_json::from_str(text).unwrap();
             assert_eq!(Report::from_json(&value), Err(Unreadable::Field(field)), "{text}");

@@ -1,8 +1,8 @@
-//! TLS reports (RFC 8460): what they say, their JSON, the mails that carry them, and where a domain
-//! wants them.
+//! TLS reports (TLSRPT, RFC 8460): the data model, its JSON format, the messages that carry
+//! reports, and the DNS record that names their destinations.
 //!
-//! Pure: no I/O, no clock. Reading takes what other senders make of the standard: numbers as texts,
-//! single texts in place of lists, fields left out.
+//! The code is pure: no I/O or clock. Parsing tolerates common deviations from the standard:
+//! numbers as strings, single strings instead of arrays, and missing fields.
 
 pub mod address;
 mod attachment;
@@ -10,82 +10,82 @@ pub mod carry;
 mod json;
 pub mod mail;
 
-/// A report of one sender on one domain's policies, usually over one UTC day.
+/// One sender's report on one domain's policies, usually covering one UTC day.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Who reports.
+    /// The name of the reporting organization.
     pub organization: String,
-    /// RFC 3339, `2016-04-01T00:00:00Z`.
+    /// The start of the reporting period in RFC 3339 format, such as `2016-04-01T00:00:00Z`.
     pub start: String,
-    /// RFC 3339.
+    /// The end of the reporting period in RFC 3339 format.
     pub end: String,
-    /// Whom to ask about the report.
+    /// The contact for questions about the report.
     pub contact: String,
-    /// Its name among the reports of its sender.
+    /// The report's id, unique among its sender's reports.
     pub id: String,
-    /// One for each policy that was applied.
+    /// The results for each policy that was applied.
     pub policies: Vec<PolicyReport>,
 }
 
-/// Sessions under one policy.
+/// The session results under one policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyReport {
     /// `tlsa`, `sts` or `no-policy-found`.
     pub kind: String,
-    /// Its lines or records.
+    /// The lines of the MTA-STS policy, or the TLSA records.
     pub strings: Vec<String>,
-    /// Whose policy.
+    /// The domain that published the policy.
     pub domain: String,
-    /// Patterns of servers' names, of an `sts` policy.
+    /// The MX host patterns of an `sts` policy.
     pub mx_hosts: Vec<String>,
-    /// Sessions that went as the policy asks.
+    /// The number of sessions that met the policy.
     pub successful: u64,
-    /// Sessions that did not.
+    /// The number of sessions that failed the policy.
     pub failed: u64,
-    /// Those that did not, by kind.
+    /// The failed sessions, grouped by cause.
     pub failures: Vec<Failure>,
 }
 
 /// Sessions that failed for one reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Failure {
-    /// One of RFC 8460 4.3.
+    /// The result type (RFC 8460 4.3).
     pub result: String,
-    /// Address of the sender; empty when unknown.
+    /// The sender's IP address; empty if unknown.
     pub sending_ip: String,
-    /// Name of the server; may be empty.
+    /// The server's host name; may be empty.
     pub mx_host: String,
-    /// What the server called itself; may be empty.
+    /// The name that the server announced in its greeting or EHLO reply; may be empty.
     pub mx_helo: String,
-    /// Address of the server; may be empty.
+    /// The server's IP address; may be empty.
     pub receiving_ip: String,
-    /// How many.
+    /// The number of failed sessions.
     pub count: u64,
-    /// Where to read more; may be empty.
+    /// A link to additional information; may be empty.
     pub information: String,
-    /// What exactly; may be empty.
+    /// Details of the failure; may be empty.
     pub reason: String,
 }
 
-/// Why something is no report.
+/// An error from reading a report.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
-    /// Too large, packed or unpacked.
+    /// The report is too large, before or after decompression.
     #[error("the report is larger than {0} bytes")]
     TooLarge(usize),
-    /// The compression is damaged.
-    #[error("the report cannot be unpacked: {0}")]
+    /// The gzip data is corrupt.
+    #[error("the report cannot be decompressed: {0}")]
     Gzip(String),
-    /// There is no JSON.
-    #[error("the report is no JSON: {0}")]
+    /// The report is not valid JSON.
+    #[error("the report is not valid JSON: {0}")]
     Json(String),
-    /// A field is missing or of the wrong kind.
-    #[error("the report's {0} is missing or not what it should be")]
+    /// A field is missing or has the wrong type.
+    #[error("the report's {0} field is missing or invalid")]
     Field(&'static str),
-    /// The mail holds no report.
+    /// The message contains no report.
     #[error("this mail holds no TLS report (application/tlsrpt+gzip or application/tlsrpt+json)")]
     NoPart,
-    /// The mail has too many parts to look at all.
+    /// The message has too many parts to examine them all.
     #[error("this mail has more than {0} parts, and no TLS report is among the first")]
     TooManyParts(usize),
 }

@@ -1,4 +1,4 @@
-//! The mail that carries a report (RFC 8460 5.3).
+//! Composes the message that carries a TLS report (RFC 8460 5.3).
 
 use std::fmt::Write as _;
 
@@ -7,28 +7,28 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::{Report, carry};
 
-/// What a mail is made of. All texts must be free of line ends.
+/// The inputs for a report message. No string may contain a line break.
 #[derive(Clone, Copy, Debug)]
 pub struct Letter<'a> {
-    /// What it carries.
+    /// The report to attach.
     pub report: &'a Report,
-    /// The domain that it is about.
+    /// The domain that the report is about.
     pub domain: &'a str,
     /// Name of the sending system.
     pub submitter: &'a str,
-    /// Who reports.
+    /// The sender address.
     pub from: &'a str,
-    /// Where the domain wants it.
+    /// The recipient address, from the domain's TLSRPT record.
     pub to: &'a str,
-    /// As in `Date:`.
+    /// The value of the `Date:` field.
     pub date: &'a str,
-    /// Seconds since 1970.
+    /// The start of the reporting period, in seconds since the epoch.
     pub start: u64,
-    /// Seconds since 1970.
+    /// The end of the reporting period, in seconds since the epoch.
     pub end: u64,
 }
 
-/// `submitter!domain!start!end!id.json.gz`.
+/// The attachment's file name: `submitter!domain!start!end!id.json.gz`.
 #[must_use]
 pub fn file_name(letter: &Letter<'_>) -> String {
     let unique = letter.report.id.split('@').next().unwrap_or_default();
@@ -40,11 +40,11 @@ pub fn file_name(letter: &Letter<'_>) -> String {
 /// Appends formatted text; writing to a `String` cannot fail.
 macro_rules! put {
     ($text:expr, $($arg:tt)*) => {
-        write!($text, $($arg)*).expect("writing to a string does not fail")
+        write!($text, $($arg)*).expect("writing to a String cannot fail")
     };
 }
 
-/// The whole message with CRLF line ends.
+/// Composes the complete message, with CRLF line endings.
 #[must_use]
 pub fn compose(letter: &Letter<'_>) -> Vec<u8> {
     let Letter { report, domain, submitter, .. } = letter;
@@ -55,7 +55,7 @@ pub fn compose(letter: &Letter<'_>) -> Vec<u8> {
     put!(text, " Report-ID: <{}>\r\n", report.id);
     put!(text, "Message-ID: <{}>\r\nAuto-Submitted: auto-generated\r\n", report.id);
     put!(text, "TLS-Report-Domain: {domain}\r\nTLS-Report-Submitter: {submitter}\r\n");
-    // A report on broken encryption must not wait for it (RFC 8689 5).
+    // A report about broken TLS must be deliverable despite it (RFC 8689 5).
     put!(text, "TLS-Required: No\r\nMIME-Version: 1.0\r\n");
     put!(text, "Content-Type: multipart/report; report-type=\"tlsrpt\";\r\n");
     put!(text, "\tboundary=\"{boundary}\"\r\n\r\n");

@@ -1,6 +1,7 @@
-//! One request to a web server over verified TLS: policies are fetched and reports handed in so.
+//! A minimal HTTPS client for single requests with certificate verification. It fetches MTA-STS
+//! policies and submits TLS reports.
 //!
-//! Follows no redirects, uses no proxy, and keeps no connection.
+//! It does not follow redirects, use a proxy or reuse connections.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -24,65 +25,65 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// A request with everything that belongs to it takes no longer (RFC 8461 3.3).
+/// Overall timeout of a request, including DNS and connection setup (RFC 8461 3.3).
 const REQUEST_MAX: Duration = Duration::from_secs(60);
-/// Until the next address is tried.
+/// Connect timeout for each address.
 const CONNECT_MAX: Duration = Duration::from_secs(15);
-/// Addresses that are tried.
+/// Maximum number of addresses to try.
 const ADDRESSES: usize = 4;
-/// Authorities are read again after this time: systems replace them.
+/// How long the CA certificates are cached. System updates may replace them.
 const ROOTS_FOR: Duration = Duration::from_secs(3600);
-/// Most bytes of the answer's head.
+/// Maximum size of the response headers.
 const HEAD_MAX: usize = 16 << 10;
 
-/// What is asked.
+/// An HTTPS request.
 #[derive(Clone, Debug)]
 pub struct Ask<'a> {
-    /// Name of the server; its certificate must be for it.
+    /// The server's host name, which its certificate must cover.
     pub host: &'a str,
-    /// Its port.
+    /// The server's port.
     pub port: u16,
     /// Path and query.
     pub path: &'a str,
-    /// What is handed in, with its type; none asks for the content.
+    /// The content type and body for a POST, or `None` for a GET.
     pub body: Option<(&'static str, Bytes)>,
-    /// Most bytes of the answer.
+    /// Maximum size of the response body in bytes.
     pub most: usize,
 }
 
-/// What was answered.
+/// An HTTPS response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answered {
     /// Status code.
     pub status: u16,
-    /// Media type in lower case, without parameters; empty when none was given.
+    /// The media type in lower case, without parameters. Empty if the response has none.
     pub media_type: String,
-    /// Content.
+    /// The response body.
     pub body: Bytes,
 }
 
-/// Why there is no answer.
+/// The reason why a request got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WebError {
-    /// The server's name has no address.
+    /// The server's name could not be resolved.
     #[error("{0}: {1}")]
     Name(String, DnsError),
-    /// There is no connection.
+    /// The connection could not be established.
     #[error("{0}")]
     Failed(String),
-    /// The connection broke after the request: the server may have taken it.
+    /// The connection failed after the request was sent, so the server may have processed it.
     #[error("{0}")]
     Unanswered(String),
-    /// The certificate does not verify.
+    /// The server's certificate failed verification.
     #[error("the web server's certificate does not verify: {0}")]
     Certificate(String),
-    /// There is more than was expected.
+    /// The response body exceeds the size limit.
     #[error("the answer has more than {0} bytes")]
     TooLarge(usize),
-    /// It took too long.
+    /// The request timed out.
     #[error("no answer within {} seconds", REQUEST_MAX.as_secs())]
     Timeout,
-    /// The authorities cannot be read.
+    /// The CA certificates could not be loaded.
     #[error("no authorities to verify web servers by: {0}")]
     Authorities(String),
 }
@@ -93,7 +94,7 @@ struct Known {
     config: Arc<ClientConfig>,
 }
 
-/// Asks web servers.
+/// An HTTPS client with a cached TLS configuration.
 pub struct Web {
     dns: Arc<dyn Resolve>,
     known: Mutex<Option<Known>>,
@@ -106,16 +107,18 @@ impl std::fmt::Debug for Web {
 }
 
 impl Web {
-    /// Finds servers by `dns`.
+    /// Creates a client that resolves host names with `dns`.
     #[must_use]
     pub fn new(dns: Arc<dyn Resolve>) -> Self {
         Self { dns, known: Mutex::new(None) }
     }
 
-    /// Asks once. `authorities` verify the server; none means the system's.
+    /// Sends one request, without retries. The server is verified against the CA file
+    /// `authorities`, or against the system's CAs if that is `None`.
     ///
     /// # Errors
-    /// When there is no answer. One with a status of failure is an answer.
+    ///
+    /// Fails if there is no response. A response with an error status is not a failure.
     pub async fn ask(
         &self,
         ask: Ask<'_>,
@@ -217,7 +220,7 @@ async fn exchange(stream: TlsStream<TcpStream>, ask: &Ask<'_>) -> Result<Answere
     let mut builder = hyper::client::conn::http1::Builder::new();
     builder.max_buf_size(HEAD_MAX);
     let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(failed)?;
-    // Ends with this function, however it ends.
+    // Dropping the set aborts the connection task on every exit from this function.
     let mut driving = tokio::task::JoinSet::new();
     driving.spawn(connection);
     let unanswered = |error| WebError::Unanswered(format!("HTTP failed: {error}"));

@@ -1,4 +1,4 @@
-//! Fetches a policy's text (RFC 8461 3.3).
+//! Fetches an MTA-STS policy file over HTTPS (RFC 8461 3.3).
 
 use std::path::PathBuf;
 
@@ -7,20 +7,21 @@ use convoy_tls::tlsrpt_event::ResultType;
 
 use crate::client::{Answered, Ask, Web, WebError};
 
-/// Why a policy could not be fetched.
+/// An error from fetching a policy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{detail}")]
 pub struct FetchFault {
-    /// For reports.
+    /// The result type for TLS reports.
     pub result: ResultType,
-    /// A phrase without a full stop.
+    /// A description of the error, without a full stop.
     pub detail: String,
 }
 
-/// Fetches the policy of `domain`, whose TXT record names version `id`.
+/// Fetches the policy of `domain`, whose TXT record announces `id`.
 ///
 /// # Errors
-/// When there is no policy that can be used.
+///
+/// Fails if the policy cannot be fetched or is invalid.
 pub async fn fetch(
     web: &Web,
     domain: &str,

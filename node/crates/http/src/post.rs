@@ -1,8 +1,8 @@
-//! One post to a web server as webhooks and `type http-delivery` want it: in clear or over verified
-//! TLS, with a certificate of our own, headers out of a file, and limits on waiting instead of one on
-//! the whole.
+//! The HTTP POST client for webhooks and `type http-delivery`. It supports plain HTTP and verified
+//! TLS, client certificates, and extra headers from a file. It uses connect and idle timeouts
+//! rather than an overall deadline.
 //!
-//! Follows no redirects, uses no proxy, and keeps no connection.
+//! It does not follow redirects, use a proxy or reuse connections.
 
 mod headers;
 mod idle_timeout;
@@ -38,53 +38,55 @@ use tokio_rustls::client::TlsStream;
 pub use self::headers::{HeadersFault, load as load_headers};
 use self::idle_timeout::Watched;
 
-/// Files of certificates are read again after this time, so that renewed ones are used.
+/// How long certificate files are cached. They are then read again, so that renewed certificates
+/// take effect.
 const FILES_FOR: Duration = Duration::from_secs(60);
-/// Addresses that are tried.
+/// Maximum number of addresses to try.
 const ADDRESSES: usize = 4;
-/// Most bytes of the answer's head, and those of its content that are looked at.
+/// Maximum size of the response headers, and the number of bytes of the response body that are
+/// read.
 const HEAD_MAX: usize = 16 << 10;
 const TEXT_MAX: usize = 4 << 10;
-/// How long the text behind a status is waited for: it is for the log.
+/// How long to wait for the response body, which is needed only for the log.
 const TEXT_WAIT: Duration = Duration::from_secs(1);
 
-/// What is posted.
+/// The content of a POST request.
 #[derive(Clone, Debug)]
 pub struct Post {
     /// `Content-Type`.
     pub media_type: &'static str,
     /// `Idempotency-Key`.
     pub key: String,
-    /// Content.
+    /// The request body.
     pub body: Bytes,
 }
 
-/// What was answered.
+/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
     /// The status code.
     pub status: u16,
-    /// The same with its usual words.
+    /// The status code with its standard reason phrase.
     pub phrase: String,
-    /// How long the server wants to be left alone.
+    /// The delay that the server requests in `Retry-After`.
     pub retry_after: Option<Duration>,
-    /// The beginning of its text.
+    /// The start of the response body.
     pub text: String,
 }
 
-/// A post that waits for its connection.
+/// A prepared request that is ready to be sent.
 #[derive(Debug)]
 pub struct Ready(Request<Full<Bytes>>);
 
-/// A connection to a web server, good for one post.
+/// An HTTP connection for a single request.
 #[derive(Debug)]
 pub struct Line {
     stream: Stream,
-    /// The address here.
+    /// The local address.
     pub local: SocketAddr,
-    /// That of the server.
+    /// The server's address.
     pub remote: SocketAddr,
-    /// How it is encrypted, if it is.
+    /// The TLS parameters, if the connection is encrypted.
     pub tls: Option<Established>,
 }
 
@@ -94,7 +96,7 @@ enum Stream {
     Tls(Box<TlsStream<TcpStream>>),
 }
 
-/// Posts to web servers.
+/// An HTTP client for POST requests.
 pub struct Posting {
     dns: Arc<dyn Resolve>,
     connectors: Mutex<HashMap<ClientTls, (Instant, Arc<Connector>)>>,
@@ -107,25 +109,29 @@ impl std::fmt::Debug for Posting {
 }
 
 impl Posting {
-    /// Finds servers by `dns`.
+    /// Creates a client that resolves host names with `dns`.
     #[must_use]
     pub fn new(dns: Arc<dyn Resolve>) -> Self {
         Self { dns, connectors: Mutex::default() }
     }
 
-    /// Posts once. An answer with a status of failure is an answer.
+    /// Sends one request, without retries. A response with an error status is not a failure.
     ///
     /// # Errors
-    /// When there is none, a phrase: the server may have the content all the same.
+    ///
+    /// Fails with a description if there is no response. The server may still have received the
+    /// request.
     pub async fn post(&self, to: &Endpoint, post: Post) -> Result<Reply, String> {
         let ready = prepare(to, post).await?;
         self.open(to).await?.send(ready, to.io_timeout).await
     }
 
-    /// Connects to a server, which has proved who it is where it has to.
+    /// Connects to a server and, for HTTPS, verifies its certificate.
     ///
     /// # Errors
-    /// When there is no connection, a phrase. The server has heard of nothing.
+    ///
+    /// Fails with a description if no connection can be established. Nothing has been sent in that
+    /// case.
     pub async fn open(&self, to: &Endpoint) -> Result<Line, String> {
         let stream = self.connect(to).await?;
         let lost = |error: std::io::Error| format!("the connection was lost: {error}");
@@ -142,7 +148,8 @@ impl Posting {
         Ok(Line { stream: Stream::Tls(Box::new(stream)), local, remote, tls: Some(established) })
     }
 
-    /// Tries one address after the other: one that is silent does not stand in the way of the next.
+    /// Tries the addresses in order, each with its own timeout, so that an unresponsive one does
+    /// not block the others.
     async fn connect(&self, to: &Endpoint) -> Result<TcpStream, String> {
         let (url, patience) = (&to.url, to.connect_timeout);
         let addresses = match url.host.parse::<IpAddr>() {
@@ -183,10 +190,13 @@ impl Posting {
 }
 
 impl Line {
-    /// Posts, and waits for the answer as long as something moves at least every `patience`.
+    /// Sends the request and waits for the response. It times out if there is no I/O for
+    /// `time_limit`.
     ///
     /// # Errors
-    /// When there is no answer, a phrase: the server may have the content all the same.
+    ///
+    /// Fails with a description if there is no response. The server may still have received the
+    /// request.
     pub async fn send(self, Ready(request): Ready, patience: Duration) -> Result<Reply, String> {
         match self.stream {
             Stream::Clear(stream) => exchange(stream, request, patience).await,
@@ -195,10 +205,12 @@ impl Line {
     }
 }
 
-/// Makes a post ready: reads the file of headers, and compresses the content where that is wanted.
+/// Builds the request: reads the file of extra headers, and compresses the body if that is
+/// configured.
 ///
 /// # Errors
-/// When the file cannot be used, a phrase.
+///
+/// Fails with a description if the header file is unusable.
 pub async fn prepare(to: &Endpoint, post: Post) -> Result<Ready, String> {
     let (file, gzip) = (to.extra_headers.clone(), to.gzip);
     let body = post.body.clone();
@@ -217,7 +229,7 @@ fn compressed(body: &[u8]) -> Result<Bytes, String> {
     packed.map(Bytes::from).map_err(|error| error.to_string())
 }
 
-/// Headers of the operator's take the place of ours with the same name.
+/// Builds the HTTP request. The operator's extra headers replace built-in ones of the same name.
 fn request(
     to: &Endpoint,
     post: &Post,
@@ -247,8 +259,8 @@ fn request(
     Ok(request)
 }
 
-/// Sends the request and reads the answer. Fails when the server lets `patience` pass without
-/// reading or writing anything.
+/// Sends the request and reads the response. Fails if the server neither reads nor writes for
+/// `time_limit`.
 async fn exchange<S>(
     stream: S,
     request: Request<Full<Bytes>>,
@@ -264,7 +276,7 @@ where
         builder.max_buf_size(HEAD_MAX);
         let (mut sender, connection) =
             builder.handshake(TokioIo::new(stream)).await.map_err(failed)?;
-        // Ends with this function, however it ends.
+        // Dropping the set aborts the connection task on every exit from this function.
         let mut driving = tokio::task::JoinSet::new();
         driving.spawn(connection);
         Ok(read(sender.send_request(request).await.map_err(failed)?).await)
@@ -275,13 +287,13 @@ where
     }
 }
 
-/// The status counts, whatever becomes of the text behind it.
+/// Reads the response. The status is returned even if reading the body fails.
 async fn read(response: Response<hyper::body::Incoming>) -> Reply {
     let status = response.status();
     let asked = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
     let retry_after = asked.and_then(|seconds| seconds.trim().parse().ok());
     let mut text = Vec::new();
-    // What has come by then is enough.
+    // On timeout, use the part of the body that has arrived.
     let _ended = timeout(TEXT_WAIT, beginning(response.into_body(), &mut text)).await;
     Reply {
         status: status.as_u16(),
@@ -291,7 +303,7 @@ async fn read(response: Response<hyper::body::Incoming>) -> Reply {
     }
 }
 
-/// The part of a text that is looked at.
+/// Reads the start of the response body, up to the size limit.
 async fn beginning(mut body: hyper::body::Incoming, text: &mut Vec<u8>) {
     while text.len() < TEXT_MAX {
         let Some(Ok(frame)) = body.frame().await else { return };

@@ -1,37 +1,37 @@
-//! What was found out about who sent a message, and the `Authentication-Results` field that tells it
-//! (RFC 8601).
+//! The `Authentication-Results` header field (RFC 8601), which records the results of sender
+//! authentication checks.
 
 use convoy_message::headers::Headers;
 
 const NAME: &str = "Authentication-Results";
-/// Characters of a line, unless a single word is longer (RFC 5322 2.1.1).
+/// Maximum line length in characters, unless a single word is longer (RFC 5322 2.1.1).
 const LINE_MAX: usize = 78;
-/// Characters of a value that others chose.
+/// Maximum length in characters of a value that comes from an untrusted source.
 const MAX_VALUE_CHARS: usize = 256;
 
-/// The result of a check, by the words that RFC 8601 2.7 has for it.
+/// The result of an authentication check, as defined in RFC 8601 2.7.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is nothing to check by.
+    /// There is no policy or signature to check.
     None,
-    /// It is who it says it is.
+    /// The identity is authenticated.
     Pass,
-    /// It is not.
+    /// Authentication failed.
     Fail,
-    /// It probably is not.
+    /// The client is probably not authorized.
     SoftFail,
-    /// Nothing is said about it.
+    /// The check makes no assertion either way.
     Neutral,
-    /// It may be, but is not good enough here.
+    /// The identity may be authentic, but local policy does not accept the evidence.
     Policy,
-    /// Not known now: the DNS did not answer.
+    /// A temporary error, such as a DNS timeout, prevented the check.
     TempError,
-    /// What others published or wrote cannot be used.
+    /// The published record or the signature is unusable.
     PermError,
 }
 
 impl Verdict {
-    /// The word.
+    /// The result keyword that appears in the header field.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -47,17 +47,17 @@ impl Verdict {
     }
 }
 
-/// A verdict, and why; the reason may be empty.
+/// The result of a check with its reason, which may be empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Judgement {
     /// The result.
     pub verdict: Verdict,
-    /// For people.
+    /// A human-readable explanation.
     pub reason: String,
 }
 
 impl Judgement {
-    /// With a reason.
+    /// Creates a result with a reason.
     #[must_use]
     pub fn new(verdict: Verdict, reason: impl Into<String>) -> Self {
         Self { verdict, reason: reason.into() }
@@ -70,18 +70,19 @@ impl From<Verdict> for Judgement {
     }
 }
 
-/// One result in the field.
+/// The result of one authentication method, as listed in the header field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// `spf`, `dkim` or `iprev`.
     pub method: &'static str,
-    /// What came of it.
+    /// The result of the check.
     pub judgement: Judgement,
-    /// What was looked at, such as `smtp.mailfrom` and its value.
+    /// The properties that were checked, such as `smtp.mailfrom`, with their values.
     pub properties: Vec<(&'static str, String)>,
 }
 
-/// The folded field with its line end. `host` is the name by which readers know whom to believe.
+/// Formats the header field, folded and with its final CRLF. `host` is the authserv-id, which
+/// readers use to decide whether to trust the field.
 #[must_use]
 pub fn field(host: &str, findings: &[Finding]) -> String {
     let mut field = format!("{NAME}: {host}");
@@ -102,14 +103,15 @@ pub fn field(host: &str, findings: &[Finding]) -> String {
     field
 }
 
-/// Appends a word, in a new line where the last one would become long.
+/// Appends a word, folding first if the line would become too long.
 fn put(field: &mut String, word: &str) {
     let column = field.rsplit('\n').next().map_or(0, str::len);
     let blank = if column + 1 + word.len() > LINE_MAX { "\r\n\t " } else { " " };
     field.extend([blank, word]);
 }
 
-/// RFC 8601 2.2: a token, an address of such, or a quoted string.
+/// Formats a property value as a token or an address if possible, otherwise as a quoted string (RFC
+/// 8601 2.2).
 fn plain_or_quoted(value: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`{|}~@".contains(&byte);
     let plain = !value.is_empty() && value.len() <= MAX_VALUE_CHARS && value.bytes().all(is_plain);
@@ -127,8 +129,8 @@ fn quoted(value: &str) -> String {
     text + "\""
 }
 
-/// Leaves out the results that claim to be from one of `hosts`: nobody else may speak for them
-/// (RFC 8601 5). `section` is a header section without the blank line.
+/// Removes `Authentication-Results` fields that claim to come from one of `hosts`, because they
+/// must be forged (RFC 8601 5). `section` is a header section without the blank line.
 #[must_use]
 pub fn without_own(section: Vec<u8>, hosts: &[String]) -> Vec<u8> {
     let headers = Headers::parse(&section);
@@ -144,12 +146,12 @@ pub fn without_own(section: Vec<u8>, hosts: &[String]) -> Vec<u8> {
     }
     let kept = headers.fields().filter(|(whole, colon)| !is_forged(whole, *colon));
     let mut kept: Vec<u8> = kept.flat_map(|(whole, _)| whole).copied().collect();
-    // What is no field belongs to the body.
+    // Keep anything after the last valid field: it belongs to the body.
     kept.extend_from_slice(&section[headers.section().len()..]);
     kept
 }
 
-/// The name at the start of the field's value: what follows comments and blanks.
+/// Extracts the authserv-id from a field value: the first name after any comments and white space.
 fn speaker(value: &str) -> String {
     let (mut name, mut depth, mut quoted) = (String::new(), 0_usize, false);
     let mut rest = value.chars();
@@ -181,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn the_field_tells_each_result_on_a_line_of_its_own() {
+    fn each_result_is_on_its_own_line() {
         let findings = [
             finding("spf", Verdict::Pass.into(), "a@b.example"),
             finding("dkim", Judgement::new(Verdict::Fail, "a \"b\"\r\nX: y"), "2001:db8::1"),
@@ -200,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_others_chose_stay_within_their_quotes() {
+    fn untrusted_values_cannot_escape_their_quotes() {
         for (value, expected) in [
             ("a+b@c.example", "a+b@c.example"),
             ("\"a b\"@c.example", "\"\\\"a b\\\"@c.example\""),
@@ -215,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_else_speaks_for_this_host() {
+    fn forged_results_for_this_host_are_removed() {
         let hosts = ["mx2.example", "mx.example"].map(str::to_owned);
         for (value, speaks) in [
             (" mx.example; spf=pass", true),

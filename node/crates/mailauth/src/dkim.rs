@@ -1,13 +1,13 @@
-//! DKIM signatures (RFC 6376, 8301, 8463): which fields of a message are signed, in which form, and
-//! the field that says so.
+//! DKIM signing and verification (RFC 6376, 8301, 8463).
 //!
-//! Owns canonicalisation and the text of the signature. Which key signs, and whether anything is
-//! signed at all, is decided by who sends the message; keys and times are arguments. A signature
-//! is made in three steps, so that each may take place on another thread: [`BodyHash::of`] reads
-//! the body once for all signatures of the same form, [`draft`] writes the field without its last
-//! value, and [`Draft::sign`] does the costly arithmetic.
+//! This module implements canonicalisation and the `DKIM-Signature` field. The caller decides
+//! whether to sign and with which key; keys and times are arguments. Signing has three steps, so
+//! that each can run on a different thread: [`BodyHash::of`] hashes the body once for all
+//! signatures with the same canonicalisation, [`draft`] writes the field up to the value of `b=`,
+//! and [`Draft::sign`] does the expensive private-key operation.
 //!
-//! What others signed is read by [`signatures`]; [`verify`] judges it by the keys that were found.
+//! For inbound mail, [`signatures`] parses the signatures and [`verify`] checks them against the
+//! key records that the caller has looked up.
 
 mod author;
 mod canon;
@@ -26,13 +26,13 @@ pub use self::verify::{Keys, Signature, signatures, verify};
 /// Why a message cannot be signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsignable {
-    /// Verifiers refuse signatures that do not cover the author (RFC 6376 5.4).
+    /// Verifiers reject signatures that do not cover the `From` field (RFC 6376 5.4).
     #[error("the message has no From field")]
     NoFrom,
-    /// Receivers would not agree with us where the body begins.
+    /// The header is malformed, so receivers could disagree about where the body begins.
     #[error("the header section of the message is malformed")]
     Malformed,
-    /// The key could not be used.
+    /// The private-key operation failed.
     #[error("the key failed to sign")]
     Failed,
 }

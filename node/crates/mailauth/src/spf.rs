@@ -1,8 +1,9 @@
-//! May a client send for a domain? By the policy that the domain publishes (SPF, RFC 7208).
+//! SPF evaluation (RFC 7208): whether a domain's published policy authorizes a client to send its
+//! mail.
 //!
-//! [`Check`] asks questions to the DNS and takes the answers, until it has a judgement; it owns the
-//! limits on what a policy may cost. Of the macros, `%{p}` is always `unknown`, which RFC 7208 7.3
-//! allows; explanations (`exp=`) are read and not fetched.
+//! `SpfCheck` is a state machine without I/O. It emits DNS queries and consumes their answers until
+//! it has a result, and it enforces the lookup limits. The macro `%{p}` always expands to
+//! `unknown`, as RFC 7208 7.3 allows. Explanations (`exp=`) are parsed but not fetched.
 
 mod macros;
 mod record;
@@ -17,28 +18,28 @@ use self::macros::Spec;
 use self::record::{Mechanism, Policy, Prefixes};
 use crate::auth_results::{Judgement, Verdict};
 
-/// Terms that ask the DNS (RFC 7208 4.6.4).
+/// Maximum number of terms that cause DNS lookups (RFC 7208 4.6.4).
 const TERMS_MAX: u32 = 10;
-/// Hosts of one `mx`, and names of one `ptr` (RFC 7208 4.6.4).
+/// Maximum number of hosts for one `mx` mechanism, or names for one `ptr` (RFC 7208 4.6.4).
 const HOSTS_MAX: usize = 10;
-/// Questions without an answer that a policy may ask, where nobody says otherwise (RFC 7208 4.6.4).
+/// Default limit on void lookups, which are DNS queries with an empty answer (RFC 7208 4.6.4).
 pub const VOIDS_MAX: u32 = 2;
 
-/// Who sends, as far as policies may ask.
+/// The inputs of an SPF check: the client and the sender's identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Facts {
-    /// The client.
+    /// The client's IP address.
     pub client: IpAddr,
-    /// The name that it gave itself.
+    /// The name that the client gave in `EHLO` or `HELO`.
     pub helo: String,
-    /// Before the `@` of the sender.
+    /// The local part of the sender.
     pub local: String,
-    /// Behind it: the domain whose policy counts.
+    /// The domain of the sender, whose policy is evaluated.
     pub domain: String,
 }
 
 impl Facts {
-    /// A message without sender is sent by the postmaster of the client (RFC 7208 2.4).
+    /// For the null sender, the identity is `postmaster` at the HELO name (RFC 7208 2.4).
     #[must_use]
     pub fn new(client: IpAddr, helo: &str, sender: &ReversePath) -> Self {
         let (local, domain) = match sender.address() {
@@ -49,46 +50,46 @@ impl Facts {
     }
 }
 
-/// What is asked of the DNS.
+/// A DNS query that the evaluation needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {
     /// TXT records.
     Texts(String),
-    /// Addresses of a host: those of IPv6 only, or those of IPv4 only.
+    /// The addresses of a host: either AAAA or A records.
     Addresses { host: String, of_ipv6: bool },
-    /// Hosts of MX records.
+    /// The hosts in a domain's MX records.
     Exchangers(String),
     /// PTR records.
     Names(IpAddr),
 }
 
-/// What the DNS says.
+/// The answer to a DNS query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Texts, or names of hosts.
+    /// TXT records or host names.
     Texts(Vec<String>),
-    /// Addresses.
+    /// IP addresses.
     Addresses(Vec<IpAddr>),
-    /// No such name, or no such records.
+    /// NXDOMAIN, or no records of the requested type.
     Nothing,
-    /// It is not known, for this reason.
+    /// The lookup failed for the given reason.
     Failed(String),
 }
 
-/// What comes next.
+/// The next step of an SPF check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Ask this, then call [`Check::answer`].
+    /// The caller must run this query and pass the result to `SpfCheck::answer`.
     Ask(Question),
-    /// That is all.
+    /// The check is complete.
     Done(Judgement),
 }
 
-/// A check under way.
+/// An SPF check in progress.
 #[derive(Debug)]
 pub struct Check {
     facts: Facts,
-    /// Policies that are being read: each but the last one includes the next.
+    /// The stack of policies being evaluated. Each one includes the next.
     open: Vec<Open>,
     waiting: Waiting,
     terms_left: u32,
@@ -96,20 +97,21 @@ pub struct Check {
 }
 
 impl Answer {
-    /// That there is none: for a reason that may pass, or because nothing is there.
+    /// An answer without records: a temporary failure if `reason` is given, otherwise an empty
+    /// answer.
     #[must_use]
     pub fn without(reason: Option<String>) -> Self {
         reason.map_or(Self::Nothing, Self::Failed)
     }
 }
 
-/// Whoever can ask the DNS.
+/// A DNS resolver for SPF checks.
 pub trait Ask: Send {
-    /// Asks what a policy wants to know.
+    /// Runs a DNS query.
     fn ask(&mut self, question: Question) -> impl Future<Output = Answer> + Send;
 }
 
-/// Judges a client. More than `max_voids` questions without an answer end in an error.
+/// Runs an SPF check to completion. More than `max_voids` void lookups give a `permerror`.
 pub async fn judge(facts: Facts, max_voids: u32, dns: &mut impl Ask) -> Judgement {
     let (mut check, mut step) = Check::begin(facts, max_voids);
     loop {
@@ -120,7 +122,7 @@ pub async fn judge(facts: Facts, max_voids: u32, dns: &mut impl Ask) -> Judgemen
     }
 }
 
-/// A policy, and how far it was read.
+/// A policy under evaluation, with the index of its next directive.
 #[derive(Debug)]
 struct Open {
     domain: String,
@@ -128,40 +130,42 @@ struct Open {
     next: usize,
 }
 
-/// What the next answer means.
+/// The purpose of the outstanding DNS query.
 #[derive(Debug)]
 enum Waiting {
-    /// Nothing was asked.
+    /// No query is outstanding.
     No,
-    /// The policy of a domain.
+    /// The SPF record of a domain.
     Policy(String, Part),
-    /// Do these include the client?
+    /// The addresses for an `a` mechanism, to compare with the client's.
     Addresses(Prefixes),
-    /// Is there any address?
+    /// The addresses for an `exists` mechanism; any address is a match.
     Existence,
     Exchangers(Prefixes),
-    /// Addresses of one exchanger; the others come after it.
+    /// The addresses of one MX host, with the hosts that remain to be tried.
     Exchanger(Prefixes, IntoIter<String>),
-    /// Names of the client; those below this domain count.
+    /// The client's PTR names. Only those within this domain count.
     Names(String),
-    /// Does one of these names lead back to the client?
+    /// The addresses of one PTR name, to forward-confirm it, with the names that remain to be
+    /// tried.
     Name(IntoIter<String>),
 }
 
-/// Why a policy is wanted.
+/// How the evaluation reached a policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
     First,
     Included,
-    /// It takes the place of the one that names it.
+    /// Through `redirect=`: it replaces the policy that refers to it.
     Instead,
 }
 
-/// An error is the end of the whole check.
+/// The result of one evaluation step. An error ends the whole check.
 type Turn = Result<Step, Judgement>;
 
 impl Check {
-    /// Asks for the policy. More than `max_voids` questions without an answer end in an error.
+    /// Starts a check by querying the domain's policy. More than `max_voids` void lookups give a
+    /// `permerror`.
     #[must_use]
     pub fn begin(facts: Facts, max_voids: u32) -> (Self, Step) {
         let domain = facts.domain.clone();
@@ -173,7 +177,7 @@ impl Check {
             terms_left: TERMS_MAX,
             voids_left: max_voids,
         };
-        // Address literals and bare names have none (RFC 7208 4.3).
+        // Address literals and single-label names have no policy (RFC 7208 4.3).
         let step = if has_policy && !domain.starts_with('[') {
             check.ask_policy(domain, Part::First)
         } else {
@@ -182,7 +186,7 @@ impl Check {
         (check, step)
     }
 
-    /// Takes the answer to the last question.
+    /// Processes the answer to the last query and returns the next step.
     pub fn answer(&mut self, answer: Answer) -> Step {
         self.hear(answer).unwrap_or_else(Step::Done)
     }
@@ -210,7 +214,7 @@ impl Check {
                 true
             }
             Waiting::Names(domain) => {
-                // A failure is no match here (RFC 7208 5.5).
+                // For `ptr`, a DNS failure counts as no match (RFC 7208 5.5).
                 let names = match answer {
                     Answer::Failed(_) => Vec::new(),
                     known => self.texts(known)?,
@@ -258,7 +262,8 @@ impl Check {
         }
     }
 
-    /// Only those of the client's family can be the client (RFC 7208 5).
+    /// Queries only addresses of the client's address family, since no others can match (RFC 7208
+    /// 5).
     const fn addresses_of(&self, host: String) -> Question {
         Question::Addresses { host, of_ipv6: self.facts.client.is_ipv6() }
     }
@@ -279,7 +284,7 @@ impl Check {
         }
     }
 
-    /// Counts a question that was asked for nothing.
+    /// Counts a void lookup against the limit.
     fn void<T>(&mut self) -> Result<Vec<T>, Judgement> {
         let left = self.voids_left.checked_sub(1);
         self.voids_left = left.ok_or_else(|| unusable("it names too much that does not exist"))?;
@@ -293,7 +298,7 @@ impl Check {
         same.any(|address| IpNet::new(*address, length).is_ok_and(|net| net.contains(&client)))
     }
 
-    /// Begins with a policy that was found.
+    /// Parses the policy in a TXT answer and starts to evaluate it.
     fn enter(&mut self, domain: String, part: Part, answer: Answer) -> Turn {
         let texts = match answer {
             Answer::Texts(texts) => texts,
@@ -315,7 +320,7 @@ impl Check {
         self.go_on()
     }
 
-    /// Goes through the terms of the open policy up to one that matches, or that asks something.
+    /// Evaluates the current policy's terms until one matches or needs a DNS lookup.
     fn go_on(&mut self) -> Turn {
         while let Some(open) = self.open.last_mut() {
             let Some(directive) = open.policy.directives.get(open.next) else {
@@ -356,7 +361,7 @@ impl Check {
                 (Waiting::Exchangers(*prefixes), Question::Exchangers(name(spec.as_ref())))
             }
             Mechanism::Exists(spec) => {
-                // Whatever the client has (RFC 7208 5.7).
+                // `exists` always queries A records, even for an IPv6 client (RFC 7208 5.7).
                 (Waiting::Existence, Question::Addresses { host: name(Some(spec)), of_ipv6: false })
             }
             Mechanism::Names(spec) => {
@@ -379,12 +384,13 @@ impl Check {
         Ok(())
     }
 
-    /// The domain whose policy is open.
+    /// The domain of the current policy.
     fn domain(&self) -> &str {
         self.open.last().map_or(&self.facts.domain, |open| &open.domain)
     }
 
-    /// Nothing in the open policy matches.
+    /// Handles the end of a policy in which nothing matched: follows `redirect=`, or else gives
+    /// `neutral`.
     fn end(&mut self) -> Turn {
         let redirect = self.open.last().and_then(|open| open.policy.redirect.as_ref());
         let Some(domain) = redirect.map(|spec| spec.expand(&self.facts, self.domain())) else {
@@ -394,7 +400,8 @@ impl Check {
         Ok(self.ask_policy(domain, Part::Instead))
     }
 
-    /// Does the term that was looked at match?
+    /// Ends the policy with the current term's qualifier if the term matched; otherwise continues
+    /// with the next term.
     fn decide(&mut self, matches: bool) -> Turn {
         let term = self.open.last().and_then(|open| {
             let directive = open.policy.directives.get(open.next.checked_sub(1)?)?;
@@ -406,7 +413,8 @@ impl Check {
         }
     }
 
-    /// Ends the open policy. What includes it matches when it passes, and only then (RFC 7208 5.2).
+    /// Ends the current policy. The `include` that led to it matches only if the result is `pass`
+    /// (RFC 7208 5.2).
     fn leave(&mut self, verdict: Verdict) -> Turn {
         self.open.pop();
         if self.open.is_empty() {

@@ -1,4 +1,4 @@
-//! How attempts at delivery ended, counted.
+//! Counters for the results of delivery attempts.
 
 use std::iter::Sum;
 use std::ops::AddAssign;
@@ -6,24 +6,25 @@ use std::time::Duration;
 
 use crate::{Class, Outcome};
 
-/// What the status of a bounce is about, by the second number of its code (RFC 3463 3.1 to 3.8).
+/// Names of the bounce subjects, indexed by the second number of the enhanced status code (RFC 3463
+/// 3.1 to 3.8).
 pub const SUBJECTS: [&str; 8] =
     ["other", "address", "mailbox", "system", "network", "protocol", "content", "policy"];
 
-/// Upper bounds for the time from reception to delivery, in seconds.
+/// Upper bounds of the histogram buckets for the time from reception to delivery, in seconds.
 pub const BOUNDS_S: [u64; 7] = [1, 10, 60, 600, 3600, 21_600, 86_400];
 
-/// For how long it is remembered what became of the recipients of each queue.
+/// The time window for each queue's counts of recent delivery outcomes.
 pub const LATELY: Duration = Duration::from_secs(300);
 
-/// Recipients by what became of them.
+/// Numbers of recipients by delivery outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Outcomes {
-    /// They got their message.
+    /// Recipients whose message was delivered.
     pub delivered: u64,
-    /// Refused for now; one counts as often as that happens.
+    /// Deferrals. A recipient is counted each time it is deferred.
     pub deferred: u64,
-    /// Given up.
+    /// Recipients that bounced.
     pub bounced: u64,
 }
 
@@ -44,23 +45,25 @@ impl Sum for Outcomes {
     }
 }
 
-/// Recipients by what came of their attempts.
+/// Statistics of delivery attempts, counted per recipient.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Attempts {
-    /// Refused for now; one counts as often as that happens.
+    /// Deferrals. A recipient is counted each time it is deferred.
     pub deferred: u64,
-    /// Bounced, in the order of [`SUBJECTS`].
+    /// Bounced recipients by status subject, in the order of [`SUBJECTS`].
     pub bounced: [u64; SUBJECTS.len()],
-    /// Delivered, each under the first of [`BOUNDS_S`] that it kept, or last when it kept none.
+    /// Histogram of delivered recipients by delivery time. Each is counted under the first bound of
+    /// `DELIVERY_TIME_BOUNDS_S` that its time does not exceed; the extra last bucket takes the
+    /// rest.
     pub delivered: [u64; BOUNDS_S.len() + 1],
-    /// What these took from reception to delivery, added up, in seconds.
+    /// Total time from reception to delivery of all delivered recipients, in seconds.
     pub delivered_after_s: f64,
-    /// Held because their result could not be recorded.
+    /// Recipients that are held because their delivery result could not be recorded.
     pub unrecorded: u64,
 }
 
 impl Attempts {
-    /// Counts a recipient that did not get its message.
+    /// Counts a deferred or bounced recipient.
     pub fn fail(&mut self, outcome: &Outcome) {
         match outcome.class {
             Class::Delivered => {}
@@ -72,7 +75,7 @@ impl Attempts {
         }
     }
 
-    /// Counts recipients that got their message so long after its reception.
+    /// Counts `recipients` as delivered. `after` is the time from reception to delivery.
     pub fn deliver(&mut self, recipients: u64, after: Duration) {
         let kept = BOUNDS_S.iter().position(|bound| after <= Duration::from_secs(*bound));
         self.delivered[kept.unwrap_or(BOUNDS_S.len())] += recipients;
@@ -86,7 +89,7 @@ mod tests {
     use crate::Status;
 
     #[test]
-    fn each_recipient_counts_where_it_belongs() {
+    fn recipients_are_counted_in_the_right_buckets() {
         let mut attempts = Attempts::default();
         for (class, status) in [
             (Class::Delivered, Status(2, 1, 5)),

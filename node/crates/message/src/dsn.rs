@@ -1,4 +1,5 @@
-//! Delivery status notifications (RFC 3464 in the MIME frame of RFC 6522).
+//! Generation of delivery status notifications (DSNs, RFC 3464) as `multipart/report` messages (RFC
+//! 6522).
 
 mod template;
 
@@ -14,70 +15,75 @@ pub use self::template::{TEMPLATE_NAMES, Wording};
 use crate::headers::Headers;
 use crate::{Class, Envelope, Outcome, RequireTls, Ret, received};
 
-/// How much of the original a notice returns at most, whatever the sender asked for.
+/// Maximum number of bytes of the original message that a DSN returns, whatever the sender
+/// requested.
 const RETURNED_BYTES_MAX: usize = 64 * 1024;
 
-/// Characters of a line of an operator's text; what is longer becomes several.
+/// Maximum line length in characters for the body from an operator's template. Longer lines are
+/// split.
 const LINE_CHARS_MAX: usize = 240;
-/// Characters of a subject, and of a name in `From`, in the operator's words.
+/// Maximum length in characters of a subject or a `From` display name from an operator's template.
 const HEADER_CHARS_MAX: usize = 300;
-/// Recipients, and what was said of them, in one of the operator's texts.
+/// Maximum number of recipients or replies that a template variable lists.
 const VALUES_MAX: usize = 100;
-/// Characters of the message's subject, encoded as it is, that go into them.
+/// Maximum number of characters of the original subject, before decoding, that are used in a
+/// template.
 const RETURNED_SUBJECT_CHARS_MAX: usize = 1000;
 
-/// What a notice is about.
+/// The kind of event that a DSN reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Delivery failed for good.
+    /// Delivery failed permanently.
     Failure,
-    /// Delivery is late.
+    /// Delivery is delayed.
     Delay,
-    /// Delivery succeeded, and the sender wished to know.
+    /// Delivery succeeded, and the sender requested a notification.
     Success,
 }
 
-/// What a notice says about one recipient.
+/// The part of a DSN that concerns one recipient.
 #[derive(Clone, Debug)]
 pub struct Reported<'a> {
-    /// Number of the recipient in the envelope.
+    /// Index of the recipient in the envelope.
     pub recipient: usize,
-    /// What happened.
+    /// The delivery outcome.
     pub outcome: &'a Outcome,
-    /// For a success: it was delivered here (`delivered`) and not handed on (`relayed`).
+    /// For a success DSN: whether this was the final delivery (`delivered`) rather than a transfer
+    /// to another MTA (`relayed`).
     pub final_delivery: bool,
 }
 
-/// Everything that a notice is made of.
+/// All the data needed to compose a DSN.
 #[derive(Clone, Debug)]
 pub struct Notice<'a> {
-    /// What it is about.
+    /// Whether the DSN reports a failure, a delay or a success.
     pub kind: Kind,
-    /// Id of the notice itself.
+    /// Message id of the DSN itself.
     pub id: MessageId,
-    /// The message it is about.
+    /// Envelope of the original message.
     pub envelope: &'a Envelope,
-    /// Its recipients of this kind; at least one.
+    /// The recipients to report on; at least one.
     pub reported: Vec<Reported<'a>>,
-    /// The message's bytes; empty if they cannot be read, and then nothing is returned.
+    /// The original message. Empty if it cannot be read, in which case the DSN returns none of it.
     pub original: &'a [u8],
     /// Name of this host.
     pub host_name: &'a str,
-    /// `From:` of the notice; none means `MAILER-DAEMON` at the host.
+    /// The `From:` field of the DSN. `None` means `MAILER-DAEMON` at this host.
     pub from: Option<&'a str>,
-    /// What to return when the sender did not say (`RET`).
+    /// How much of the message to return if the sender gave no `RET` parameter.
     pub default_return: Ret,
-    /// When the notice is made.
+    /// The time at which the DSN is generated.
     pub at: Timestamp,
-    /// For a delay: when the message will be given up.
+    /// For a delay DSN: the time at which the message expires.
     pub give_up_at: Option<Timestamp>,
-    /// For a failure: the operator's words.
+    /// For a failure DSN: the operator's templates.
     pub wording: Wording<'a>,
-    /// One text for people, with nothing for programs (`dsn-format plain-text`).
+    /// Whether to write only human-readable text, without the machine-readable part (`dsn-format
+    /// plain-text`).
     pub is_plain: bool,
 }
 
-/// The notice as a message: CRLF line ends, headers included.
+/// Composes the DSN as a complete message, with header and CRLF line endings.
 #[must_use]
 pub fn compose(notice: &Notice<'_>) -> Vec<u8> {
     let mut text = String::new();
@@ -99,14 +105,14 @@ pub fn compose(notice: &Notice<'_>) -> Vec<u8> {
     message
 }
 
-/// The rest of the header of a text for people.
+/// The MIME header fields and the blank line that precede the human-readable text.
 const PLAIN: &str =
     "Content-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit\r\n\r\n";
 
 /// Appends formatted text; writing to a `String` cannot fail.
 macro_rules! put {
     ($text:expr, $($arg:tt)*) => {
-        write!($text, $($arg)*).expect("writing to a string does not fail")
+        write!($text, $($arg)*).expect("writing to a String cannot fail")
     };
 }
 
@@ -132,7 +138,7 @@ fn push_header(text: &mut String, notice: &Notice<'_>) {
     put!(text, "Auto-Submitted: auto-replied\r\nMIME-Version: 1.0\r\n");
 }
 
-/// The rest of the header, and the beginning of the first part.
+/// Appends the multipart `Content-Type`, the preamble and the first boundary.
 fn push_frame(text: &mut String, boundary: &str) {
     put!(text, "Content-Type: multipart/report; report-type=delivery-status;\r\n");
     put!(text, "\tboundary=\"{boundary}\"\r\n\r\n");
@@ -140,13 +146,13 @@ fn push_frame(text: &mut String, boundary: &str) {
     put!(text, "\r\n--{boundary}\r\n");
 }
 
-/// A part of a notice of failure in the operator's words, if there are any.
+/// Expands an operator's template. Returns `None` if there is none or if this is not a failure DSN.
 fn worded(notice: &Notice<'_>, template: Option<&str>) -> Option<String> {
     let template = template.filter(|_| notice.kind == Kind::Failure)?;
     Some(fill(template, &facts(notice)))
 }
 
-/// What each of [`TEMPLATE_NAMES`] stands for.
+/// The value of each variable in [`TEMPLATE_NAMES`].
 fn facts(notice: &Notice<'_>) -> [Fact; 9] {
     let recipients = notice.reported.iter().map(|one| {
         let recipient = &notice.envelope.recipients[one.recipient];
@@ -157,7 +163,7 @@ fn facts(notice: &Notice<'_>) -> [Fact; 9] {
         reply => reply.to_owned(),
     });
     let subject = Headers::parse(notice.original).get("subject").unwrap_or_default();
-    // Senders may write a long one.
+    // The sender controls the subject, so limit its length.
     let subject: String = subject.chars().take(RETURNED_SUBJECT_CHARS_MAX).collect();
     [
         ("hostname", notice.host_name.to_owned()),
@@ -181,22 +187,22 @@ fn listed(mut values: Vec<String>) -> String {
     clean(&values.join(", "))
 }
 
-/// A subject without the encoded words (RFC 2047) that it came in.
+/// Decodes the encoded words (RFC 2047) in a subject.
 fn readable(subject: &str) -> String {
     let field = format!("Subject: {subject}\r\n\r\n");
     let read = MessageParser::new().parse_headers(&field);
     read.and_then(|message| message.subject().map(str::to_owned)).unwrap_or_default()
 }
 
-/// A value as its field has it, with encoded words where they are needed. So many characters of the line
-/// are taken.
+/// Formats a header value, with encoded words where needed. `column` is the number of characters
+/// already on the line.
 fn written(value: &impl Header, column: usize) -> String {
     let mut text = Vec::new();
     value.write_header(&mut text, column);
     String::from_utf8_lossy(&text).trim_end().to_owned()
 }
 
-/// A subject as a header takes it: short, and folded or in encoded words.
+/// Formats a subject for the header: truncates it, then folds or encodes it.
 fn heading(value: &str) -> String {
     let value: String = value.chars().take(HEADER_CHARS_MAX).collect();
     if value.is_ascii() {
@@ -205,7 +211,8 @@ fn heading(value: &str) -> String {
     written(&text::Text::new(value), "Subject: ".len())
 }
 
-/// A `From` whose name is one, whatever a template has put into it.
+/// Makes a `From` value safe by quoting or encoding the display name, which a template may have
+/// filled with arbitrary text.
 fn mailbox(value: String) -> String {
     let Some((name, address)) = value.rsplit_once('<') else { return value };
     let name = name.trim();
@@ -219,7 +226,7 @@ fn mailbox(value: String) -> String {
     written(&address::Address::new_address(Some(bare), address), "From: ".len())
 }
 
-/// What the sender wrote at the top, for want of a part of its own.
+/// Appends the original header section inline, because a plain-text DSN has no MIME part for it.
 fn push_header_section(text: &mut String, original: &[u8]) {
     if original.is_empty() {
         return;
@@ -232,7 +239,7 @@ fn push_header_section(text: &mut String, original: &[u8]) {
 fn push_explanation(text: &mut String, notice: &Notice<'_>) {
     if let Some(words) = worded(notice, notice.wording.body) {
         for line in words.lines().flat_map(pieces) {
-            // A CR alone, as in files of old, is refused by servers.
+            // Servers reject a bare CR, which old text files may contain.
             put!(text, "{}\r\n", clean(line));
         }
         return;
@@ -256,7 +263,8 @@ fn push_explanation(text: &mut String, notice: &Notice<'_>) {
     }
 }
 
-/// A line cut into several that are not too long. One that is empty stays one.
+/// Splits a long line into pieces of at most `LINE_CHARS_MAX` characters. An empty line gives one
+/// empty piece.
 fn pieces(mut line: &str) -> Vec<&str> {
     let mut pieces = Vec::new();
     while let Some((end, _)) = line.char_indices().nth(LINE_CHARS_MAX) {
@@ -268,7 +276,8 @@ fn pieces(mut line: &str) -> Vec<&str> {
     pieces
 }
 
-/// Status with host, then the reply or the reason, cut into lines that RFC 5322 allows.
+/// The status and remote host, followed by the reply or reason, split into lines short enough for
+/// RFC 5322.
 fn explanation(outcome: &Outcome) -> Vec<String> {
     let mut lines = vec![crate::status::labelled(outcome.status)];
     if !outcome.mta.is_empty() {
@@ -315,7 +324,7 @@ fn push_recipient(text: &mut String, notice: &Notice<'_>, reported: &Reported<'_
     }
     let diagnostic = outcome.diagnostic();
     if let Some((kind, said)) = diagnostic.split_once(';') {
-        // Notices go to strangers, who shall know whose words these are.
+        // DSNs go to third parties, so mark a locally generated diagnostic as Convoy's own.
         let kind = if outcome.reply.is_empty() { "X-Convoy" } else { kind };
         put!(text, "Diagnostic-Code: {kind}; {}\r\n", fold(&clean(said)));
     }
@@ -334,9 +343,9 @@ const fn action(reported: &Reported<'_>) -> &'static str {
     }
 }
 
-/// The last part: the whole message when the sender asked for it and it is small, else its header
-/// section. Only a failure returns the whole message (RFC 3461 4.3), and none of what needs TLS
-/// (RFC 8689 5).
+/// Appends the last MIME part: the whole message if the sender requested it and it is small,
+/// otherwise its header section. Only a failure DSN returns the whole message (RFC 3461 4.3), and
+/// never one that was sent with REQUIRETLS (RFC 8689 5).
 fn push_original(message: &mut Vec<u8>, notice: &Notice<'_>, boundary: &str) {
     if notice.original.is_empty() {
         return;
@@ -363,17 +372,17 @@ fn push_original(message: &mut Vec<u8>, notice: &Notice<'_>, boundary: &str) {
     message.extend_from_slice(bytes);
 }
 
-/// The part of a cut text up to its last complete line.
+/// Drops the incomplete last line of a truncated text.
 fn whole_lines(bytes: &[u8]) -> &[u8] {
     &bytes[..memchr::memrchr(b'\n', bytes).map_or(0, |n| n + 1)]
 }
 
-/// What a remote said, without anything that could end a header line.
+/// Replaces control characters with spaces, so that untrusted text cannot end a header line.
 fn clean(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
-/// Breaks a long value at blanks into folded lines.
+/// Folds a long header value at spaces.
 fn fold(value: &str) -> String {
     let mut folded = String::with_capacity(value.len() + 16);
     let mut column = 20;
@@ -446,7 +455,7 @@ mod tests {
     const ORIGINAL: &[u8] = b"Message-ID: <1@example.com>\r\nSubject: hi\r\n\r\nsecret text\r\n";
 
     #[test]
-    fn a_failure_names_recipient_status_and_reply() {
+    fn a_failure_dsn_has_recipient_status_and_reply() {
         let (envelope, outcome) = (envelope(), outcome());
         let text = String::from_utf8(compose(&notice(&envelope, &outcome, ORIGINAL))).unwrap();
         for line in [
@@ -485,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_notice_is_one_text() {
+    fn a_plain_text_dsn_has_a_single_part() {
         let (envelope, outcome) = (envelope(), outcome());
         let notice = Notice { is_plain: true, ..notice(&envelope, &outcome, ORIGINAL) };
         let text = String::from_utf8(compose(&notice)).unwrap();
@@ -501,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn operators_choose_their_words_for_failures() {
+    fn templates_apply_only_to_failure_dsns() {
         let (envelope, outcome) = (envelope(), outcome());
         let wording = Wording {
             from: Some("Mail at ${hostname} <post@example.com>"),
@@ -512,7 +521,7 @@ mod tests {
         let mut notice = Notice { wording, ..notice(&envelope, &outcome, ORIGINAL) };
         let text = String::from_utf8(compose(&notice)).unwrap();
         let read = report::read(text.as_bytes());
-        assert!(matches!(read, Reading::Delivery(_)), "programs still read it");
+        assert!(matches!(read, Reading::Delivery(_)), "the DSN must remain machine-readable");
         for part in [
             "From: Mail at mta.example.com <post@example.com>\r\n",
             "Subject: =?utf-8?",
@@ -526,14 +535,14 @@ mod tests {
     }
 
     #[test]
-    fn every_name_that_a_template_may_have_stands_for_something() {
+    fn every_template_variable_has_a_value() {
         let (envelope, outcome) = (envelope(), outcome());
         let known = facts(&notice(&envelope, &outcome, ORIGINAL));
         assert_eq!(known.map(|(name, _)| name), TEMPLATE_NAMES);
     }
 
     #[test]
-    fn subjects_are_short_and_folded_or_encoded() {
+    fn subjects_are_truncated_and_folded_or_encoded() {
         assert_eq!(heading("short"), "short");
         let long = heading(&"word ".repeat(100));
         assert!(long.lines().all(|line| line.len() <= 78) && long.contains("\r\n "), "{long}");
@@ -546,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn encoded_words_are_read_and_the_rest_stays() {
+    fn encoded_words_are_decoded_and_other_text_is_kept() {
         for (subject, expected) in [
             ("", ""),
             ("plain  =? text", "plain  =? text"),
@@ -558,7 +567,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_template_puts_before_an_address_is_a_name() {
+    fn display_names_from_templates_are_quoted_or_encoded() {
         for (value, expected) in [
             ("post@example.com", "post@example.com"),
             ("Mail at mx.example <post@a.example>", "Mail at mx.example <post@a.example>"),
@@ -582,7 +591,7 @@ mod tests {
     }
 
     #[test]
-    fn another_server_of_ours_reads_what_it_says() {
+    fn the_bounce_parser_reads_a_generated_dsn() {
         let (envelope, outcome) = (envelope(), outcome());
         let text = compose(&notice(&envelope, &outcome, ORIGINAL));
         let Reading::Delivery(report) = report::read(&text) else { panic!("no report") };

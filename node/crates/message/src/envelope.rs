@@ -1,4 +1,4 @@
-//! The envelope: everything about a message but its bytes.
+//! The message envelope: all metadata of a message, without its content.
 
 use std::net::IpAddr;
 
@@ -9,18 +9,18 @@ use crate::address::{Address, ReversePath};
 pub use crate::esmtp_params::{BodyType, Notify, RequireTls, Ret};
 use crate::schedule::Schedule;
 
-/// One accepted message without its body.
+/// The metadata of an accepted message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
-    /// Identity, also shown in the `Received` header and to operators.
+    /// The message's id, which also appears in the `Received` header and is shown to operators.
     pub id: MessageId,
-    /// When reception ended.
+    /// The time at which reception finished.
     pub received_at: Timestamp,
     /// `MAIL FROM`.
     pub sender: ReversePath,
     /// `RCPT TO`, in the order given; at least one.
     pub recipients: Vec<Recipient>,
-    /// Bytes of the message as stored, trace headers included.
+    /// Size of the stored message, including trace headers.
     pub size_bytes: u64,
     /// `BODY=`.
     pub body_type: BodyType,
@@ -30,28 +30,30 @@ pub struct Envelope {
     pub ret: Option<Ret>,
     /// `ENVID=` after xtext decoding (RFC 3461 4.4), or from `x-envid:`.
     pub envid: Option<String>,
-    /// `x-job:` or the header named by `jobid-header`.
+    /// The job id, from `x-job:` or the header named by `jobid-header`.
     pub job: Option<String>,
-    /// The pool from which each recipient's virtual MTA was drawn.
+    /// The pool from which each recipient's virtual MTA was selected.
     pub vmta_pool: Option<String>,
-    /// Where it came from.
+    /// How the message was submitted, and by which client.
     pub origin: Origin,
-    /// True when no delivery status may be sent (`suppress-local-dsn`).
+    /// Whether DSNs for this message are suppressed (`suppress-local-dsn`).
     pub suppress_dsn: bool,
-    /// What the sender wants of encryption (RFC 8689).
+    /// The sender's TLS requirement (RFC 8689).
     pub require_tls: RequireTls,
-    /// What the message itself said about its signature, if its source may say anything.
+    /// DKIM options from the message's own header, if its source is allowed to set them.
     pub dkim: Option<Box<DkimWishes>>,
-    /// True when receivers see the name of its virtual MTA (`add-x-virtual-mta-header`).
+    /// Whether a header with the name of the virtual MTA is added on delivery
+    /// (`add-x-virtual-mta-header`).
     pub names_vmta: bool,
-    /// True when it gets a `Date` on its way out (`date-header-time delivery`).
+    /// Whether the `Date` header is added at delivery time (`date-header-time delivery`).
     pub dated_when_sent: bool,
-    /// When it may be sent, if it says so.
+    /// The time spans in which the message may be sent, if it has a schedule.
     pub schedule: Option<Box<Schedule>>,
 }
 
 impl Envelope {
-    /// That of a message which this node makes itself: without wishes, and without a body so far.
+    /// Creates the envelope of a locally generated message, with default options and a size of
+    /// zero.
     #[must_use]
     pub const fn new(
         id: MessageId,
@@ -82,25 +84,26 @@ impl Envelope {
     }
 }
 
-/// `x-dkim-options:`, as in `s=s1; d=example.com; i=news@example.com`, and `x-dkim-key:`.
+/// Per-message DKIM options from the headers `x-dkim-options:` (as in `s=s1; d=example.com;
+/// i=news@example.com`) and `x-dkim-key:`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DkimWishes {
-    /// `s`: which key.
+    /// `s`: the selector.
     pub selector: Option<String>,
-    /// `d`: whose key.
+    /// `d`: the signing domain.
     pub domain: Option<String>,
-    /// `i`: on whose behalf.
+    /// `i`: the identity on whose behalf the message is signed.
     pub identity: Option<String>,
-    /// `q`: how the public key is found.
+    /// `q`: the method for looking up the public key.
     pub query_method: Option<String>,
-    /// `key-list`: among which keys.
+    /// `key-list`: the list from which the key is selected.
     pub key_list: Option<String>,
-    /// The private key itself.
+    /// The private key from `x-dkim-key:`.
     pub key: Option<KeyText>,
 }
 
 impl DkimWishes {
-    /// Reads the value of `x-dkim-options:`. What is not known is passed over.
+    /// Parses the value of `x-dkim-options:`. Unknown options are ignored.
     #[must_use]
     pub fn parse(options: &str) -> Self {
         let mut wishes = Self::default();
@@ -132,7 +135,7 @@ impl std::fmt::Debug for KeyText {
 }
 
 impl KeyText {
-    /// Takes a key out of a header, where all of it stands in one line.
+    /// Parses a PEM key from a header value, in which the whole key is on one line.
     #[must_use]
     pub fn from_header(value: &str) -> Option<Self> {
         let (begin, rest) = value.trim().strip_prefix("-----BEGIN ")?.split_once("-----")?;
@@ -152,11 +155,12 @@ pub struct Recipient {
     pub notify: Notify,
     /// `ORCPT=` as given after xtext decoding, address type included (`rfc822;user@host`).
     pub orcpt: Option<String>,
-    /// The queue it waits in.
+    /// The queue that holds this recipient.
     pub queue: QueueName,
 }
 
-/// Protocol and suite of a TLS connection in OpenSSL's names, as accounting prints them.
+/// Protocol version and cipher suite of a TLS connection, with the OpenSSL names that accounting
+/// uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsInfo {
     /// `TLSv1.2` or `TLSv1.3`.
@@ -165,7 +169,7 @@ pub struct TlsInfo {
     pub cipher: String,
 }
 
-/// The client and connection that brought a message.
+/// How a message was submitted, with details of the client and connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// Received over SMTP.
@@ -174,14 +178,14 @@ pub enum Origin {
         helo: String,
         /// The client's address.
         client: IpAddr,
-        /// The address that it connected to.
+        /// The local address that the client connected to.
         local: IpAddr,
         /// `<smtp-user>` after `AUTH`.
         user: Option<String>,
         /// Present when the message came over TLS.
         tls: Option<TlsInfo>,
     },
-    /// Read out of a file in the pickup directory of a node.
+    /// Read from a file in a node's pickup directory.
     Pickup {
         /// The node's name.
         host: String,
@@ -190,12 +194,12 @@ pub enum Origin {
     Api {
         /// The client's address.
         client: IpAddr,
-        /// The address that it connected to.
+        /// The local address that the client connected to.
         local: IpAddr,
-        /// The encryption under which it came.
+        /// Present when the request came over TLS.
         tls: Option<TlsInfo>,
     },
-    /// Made by this cluster: a delivery status notification.
+    /// Generated by this cluster, such as a DSN.
     Internal,
 }
 
@@ -204,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_are_read_and_unknown_ones_passed_over() {
+    fn dkim_options_are_parsed_and_unknown_ones_ignored() {
         let some = |text: &str| Some(text.to_owned());
         let wishes = DkimWishes::parse(
             "s=s1; d = example.com;i=a=b@example.com; Q=dns/txt; key-list=c7; x=1; n; ",
@@ -222,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_in_one_line_gets_its_lines_back() {
+    fn a_single_line_key_is_restored_to_pem() {
         let value = "-----BEGIN PRIVATE KEY----- AB CD\tEF== -----END PRIVATE KEY-----";
         let text = "-----BEGIN PRIVATE KEY-----\nABCDEF==\n-----END PRIVATE KEY-----\n";
         assert_eq!(KeyText::from_header(value), Some(KeyText(text.to_owned())));

@@ -1,12 +1,12 @@
-//! Other domains for the addresses in the `From` fields of a message (RFC 5322 3.6.2). Names, comments
-//! and everything else stay as they are.
+//! Domain rewriting for the addresses in a message's `From` fields (RFC 5322 3.6.2). Display names,
+//! comments and all other text are preserved.
 
 use std::ops::Range;
 
 use crate::headers::Headers;
 
-/// The header section in which the domain of each author is what `new` says, if it says anything of
-/// any.
+/// Returns the header section with each `From` domain replaced by the result of `new`. Returns
+/// `None` if `new` replaces no domain.
 #[must_use]
 pub fn with_domains<'d>(
     headers: &Headers<'_>,
@@ -32,8 +32,8 @@ pub fn with_domains<'d>(
     is_changed.then_some(section)
 }
 
-/// Where the domain of each mailbox stands: behind the last `@` between angle brackets, or where there
-/// are none, outside of them.
+/// The byte range of each mailbox's domain: the text after the last `@` inside angle brackets or,
+/// if there are none, outside them.
 fn domains(field: &[u8], from: usize) -> Vec<Range<usize>> {
     let mut found = Vec::new();
     let (mut plain, mut bracketed): (Option<Range<usize>>, Option<Range<usize>>) = (None, None);
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn domains_change_and_the_rest_stays() {
+    fn only_the_domains_are_rewritten() {
         let new = |domain: &str| (domain.to_lowercase() == "a.example").then_some("b.example");
         for (value, expected) in [
             ("x@a.example", Some("x@b.example")),

@@ -1,16 +1,16 @@
-//! The header section of a message as bytes: finding, counting and leaving out fields without
-//! touching the rest (RFC 5322 2.2).
+//! A byte-level parser for the header section (RFC 5322 2.2). It finds, counts and removes fields
+//! without altering the others.
 
 use std::ops::Range;
 
-/// Room for the fields of most messages.
+/// Initial capacity of the field list, enough for most messages.
 const USUAL_FIELDS: usize = 16;
 
-/// Bytes of header values in one accounting row.
+/// Maximum total size of the header values in one accounting row.
 pub const MAX_LOGGED_BYTES: usize = 1 << 20;
 
-/// Cuts the header values of an accounting row to [`MAX_LOGGED_BYTES`] in all. If they exceed it,
-/// each keeps at most an equal share, so that a long value does not displace short ones.
+/// Truncates the header values of an accounting row to a total of [`MAX_LOGGED_BYTES`]. If they
+/// exceed it, each keeps at most an equal share, so that a long value does not displace short ones.
 pub fn limit_logged(values: &mut [(String, String)]) {
     if values.iter().map(|(_, value)| value.len()).sum::<usize>() <= MAX_LOGGED_BYTES {
         return;
@@ -21,7 +21,7 @@ pub fn limit_logged(values: &mut [(String, String)]) {
     }
 }
 
-/// One field, by its place in the message.
+/// The position of one header field in the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Field {
     /// The name.
@@ -30,10 +30,10 @@ struct Field {
     whole: Range<usize>,
 }
 
-/// The fields of a message, in order.
+/// The header fields of a message, in order.
 ///
-/// Lines that belong to no field (a body without headers, a first line that is folded) end the
-/// section: they are body.
+/// A line that belongs to no field (as in a message without headers, or one that starts with a
+/// continuation line) ends the header section and starts the body.
 #[derive(Clone, Debug)]
 pub struct Headers<'a> {
     message: &'a [u8],
@@ -55,8 +55,8 @@ impl<'a> Headers<'a> {
         Self { message, fields, end, body }
     }
 
-    /// The same, unless the section is longer than `most_bytes`: its fields may take many times the
-    /// memory of their text.
+    /// Like `parse`, but returns `None` if the section is longer than `max_bytes`. The parsed
+    /// fields can take many times the memory of their text.
     #[must_use]
     pub fn within(message: &'a [u8], most_bytes: usize) -> Option<Self> {
         let is_short = message.len() <= most_bytes
@@ -64,7 +64,7 @@ impl<'a> Headers<'a> {
         is_short.then(|| Self::parse(message))
     }
 
-    /// What [`Self::get`] gives, without a look at the rest of the header.
+    /// Returns the same value as [`Self::get`], but stops parsing at the first matching field.
     #[must_use]
     pub fn first(message: &[u8], name: &str) -> Option<String> {
         let mut fields = Fields { message, at: 0 };
@@ -77,19 +77,19 @@ impl<'a> Headers<'a> {
         self.body
     }
 
-    /// The header section as it stands, without the blank line.
+    /// The raw header section, without the blank line.
     #[must_use]
     pub fn section(&self) -> &'a [u8] {
         &self.message[..self.end]
     }
 
-    /// Is there nothing between the last field and the blank line, or the end of the message?
+    /// Whether the last field is followed directly by the blank line or the end of the message.
     #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.body > self.end || self.end == self.message.len()
     }
 
-    /// Each field as it stands, with its folds and final CRLF, and where its name ends.
+    /// Each raw field, with its folds and final CRLF, and the offset at which its name ends.
     pub fn fields(&self) -> impl DoubleEndedIterator<Item = (&'a [u8], usize)> {
         self.fields
             .iter()
@@ -102,8 +102,8 @@ impl<'a> Headers<'a> {
         self.named(name).next().map(|field| field.value(self.message))
     }
 
-    /// What stands behind the colon of the first field with this name: blanks and folds included,
-    /// without the end of its last line.
+    /// The raw text after the colon of the first field with this name, including white space and
+    /// folds but not the final CRLF.
     #[must_use]
     pub fn text(&self, name: &str) -> Option<&'a [u8]> {
         let field = self.named(name).next()?;
@@ -116,7 +116,8 @@ impl<'a> Headers<'a> {
         self.named(name).map(|field| field.value(self.message))
     }
 
-    /// Those of these fields that there are, with their values, within [`MAX_LOGGED_BYTES`].
+    /// The names and values of those of `names` that are present, truncated to a total of
+    /// [`MAX_LOGGED_BYTES`].
     #[must_use]
     pub fn values(&self, names: &[String]) -> Vec<(String, String)> {
         let value = |name: &String| Some((name.clone(), self.get(name)?));
@@ -149,7 +150,7 @@ impl<'a> Headers<'a> {
     }
 }
 
-/// Finds fields from the front of a message on, up to what is none.
+/// An iterator over the header fields, which stops at the first line that is not a field.
 struct Fields<'a> {
     message: &'a [u8],
     at: usize,
@@ -175,7 +176,7 @@ impl Field {
         trim_end(&message[self.name.clone()]).eq_ignore_ascii_case(name.as_bytes())
     }
 
-    /// Unfolded, trimmed, invalid UTF-8 replaced.
+    /// The field's value, unfolded and trimmed, with invalid UTF-8 replaced.
     fn value(&self, message: &[u8]) -> String {
         let value = String::from_utf8_lossy(&message[self.name.end + 1..self.whole.end]);
         let value = value.trim();
@@ -188,8 +189,8 @@ fn line_end(message: &[u8], at: usize) -> usize {
     memchr::memchr(b'\n', &message[at..]).map_or(message.len(), |n| at + n + 1)
 }
 
-/// Length of the field name, if the line is a field: printable ASCII without blank, then a colon.
-/// Blanks before the colon are obsolete syntax (RFC 5322 4.5) and still read.
+/// The length of the field name if the line starts a field: printable ASCII without spaces, then a
+/// colon. White space before the colon is obsolete syntax (RFC 5322 4.5) but is accepted.
 fn field_name_end(line: &[u8]) -> Option<usize> {
     let colon = memchr::memchr(b':', line)?;
     let name = trim_end(&line[..colon]);
@@ -207,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn logged_values_are_cut_only_beyond_the_limit_and_short_ones_stay() {
+    fn logged_values_are_truncated_only_over_the_limit_and_short_ones_are_kept() {
         let names = ["To", "to", "X-Id"].map(str::to_owned);
         let lengths = |chars: usize| {
             let message = format!("To: {}\r\nX-Id: 7\r\n\r\n", "ä".repeat(chars));
@@ -222,7 +223,7 @@ mod tests {
         x-job: second\r\n\r\nbody: not a header\r\n";
 
     #[test]
-    fn fields_are_found_unfolded_and_in_any_case() {
+    fn fields_are_unfolded_and_matched_case_insensitively() {
         let headers = Headers::parse(MESSAGE);
         assert_eq!(headers.get("received").as_deref(), Some("from a\tby b"));
         assert_eq!(headers.get("X-JOB").as_deref(), Some("spring"));
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_field_is_the_same_without_a_look_at_the_others() {
+    fn first_agrees_with_a_full_parse() {
         let folded = b"A: message-id: 1\r\n message-id: 2\r\nMESSAGE-ID :\r\n <3@b>\r\n\r\n";
         let only_in_body = b"A: 1\r\n\r\nMessage-ID: <4@b>\r\n";
         let after_no_field = b"A: 1\r\nno field\r\nMessage-ID: <5@b>\r\n\r\n";
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_of_a_field_is_given_as_it_stands() {
+    fn text_returns_the_raw_field_value() {
         let headers = Headers::parse(MESSAGE);
         assert_eq!(headers.text("received"), Some(&b" from a\r\n\tby b"[..]));
         assert_eq!(headers.text("x-job"), Some(&b" spring "[..]));
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn leaving_out_removes_every_field_of_that_name_with_its_folds() {
+    fn without_removes_every_field_of_a_name_with_its_folds() {
         let headers = Headers::parse(MESSAGE);
         assert_eq!(headers.without(&["x-job", "RECEIVED"]), b"Subject : hi\r\n");
         assert_eq!(headers.without(&[]), headers.section());
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_header_counts_for_its_limit() {
+    fn the_size_limit_applies_only_to_the_header() {
         let long = "A: 1\r\n".repeat(10);
         for (message, is_taken) in [
             (format!("{}\r\n{long}", &long[..18]), true),
@@ -292,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_no_field_ends_the_section() {
+    fn a_line_that_is_not_a_field_ends_the_section() {
         let headers = Headers::parse(b"A: 1\r\nnot a field\r\nB: 2\r\n");
         assert_eq!(headers.section(), b"A: 1\r\n");
         assert_eq!(headers.body_offset(), 6);

@@ -1,7 +1,8 @@
-//! What a message is: envelope, recipients, outcome, accounting record, the texts that Convoy itself
-//! writes (trace headers, signatures, delivery status notifications), and reports that others write.
+//! The message model: envelopes, recipients, delivery outcomes and accounting records, the text
+//! that Convoy generates (trace headers, signatures, DSNs), and parsers for inbound bounces and
+//! complaints.
 //!
-//! Pure: no I/O, no clock, no randomness; times and ids are arguments.
+//! The code is pure: no I/O, clock or randomness. Times and ids are passed as arguments.
 
 pub mod address;
 pub mod attempt_stats;

@@ -1,5 +1,5 @@
-//! What became of a recipient in one attempt: the one currency for "why", built where it happened
-//! and kept unchanged to the bounce, the log and the accounting row.
+//! The outcome of a delivery attempt for one recipient. It is created where the attempt ends and
+//! passed unchanged to the DSN, the log and the accounting row.
 
 use std::fmt;
 
@@ -16,34 +16,37 @@ impl fmt::Display for Status {
 /// How an attempt ended for a recipient.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Class {
-    /// The next hop took responsibility, or the message was filed or discarded as configured.
+    /// The next hop took responsibility, or the message was written to a file or discarded as
+    /// configured.
     Delivered,
-    /// Failed for good.
+    /// Failed permanently.
     Bounced,
-    /// Failed for now.
+    /// Failed temporarily.
     Deferred,
 }
 
 /// The result of an attempt for one recipient.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// Final or not, good or bad.
+    /// Whether the recipient was delivered, bounced or deferred.
     pub class: Class,
-    /// Enhanced status: the remote's own when its reply had one.
+    /// The enhanced status code, taken from the remote server's reply if it had one.
     pub status: Status,
-    /// The SMTP reply that decided, code first, lines joined by blanks; empty when there was none.
+    /// The deciding SMTP reply, starting with its code and with its lines joined by spaces. Empty
+    /// if there was no reply.
     pub reply: String,
-    /// What happened in our words when no reply decided (`connection refused`); with a reply, what
-    /// was made of it beyond what it says (`bounced by smtp-pattern-list full`), or nothing.
+    /// Convoy's own explanation. Without a reply, it says what happened (`connection refused`).
+    /// With a reply, it is empty or says how the reply was handled (`bounced by smtp-pattern-list
+    /// full`).
     pub reason: String,
     /// The remote host as `name (address)`; empty when none was reached.
     pub mta: String,
 }
 
 impl Outcome {
-    /// Accounting's `dsnDiag`: `smtp;` and the reply with what was made of it, or `x-pmta;` and the
-    /// reason, or nothing. The name is PowerMTA's, as patterns of bounce categories and readers of the
-    /// rows look for it; delivery status notifications have `X-Convoy` in its place.
+    /// The `dsnDiag` accounting field: `smtp;` with the reply and any reason, or `x-pmta;` with the
+    /// reason alone, or empty. PowerMTA's prefix is used because bounce category patterns and
+    /// consumers of accounting rows expect it. DSNs use `X-Convoy` instead.
     #[must_use]
     pub fn diagnostic(&self) -> String {
         match (self.reply.is_empty(), self.reason.is_empty()) {

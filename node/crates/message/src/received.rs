@@ -1,4 +1,5 @@
-//! The `Received:` field (RFC 5321 4.4, keywords of RFC 3848 and RFC 6531).
+//! Generation of the `Received:` trace field (RFC 5321 4.4, with the keywords of RFC 3848 and RFC
+//! 6531).
 
 use std::cell::RefCell;
 use std::fmt::{self, Write as _};
@@ -7,52 +8,54 @@ use std::net::IpAddr;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
 
-/// Room for most fields.
+/// Initial buffer capacity, enough for most fields.
 const USUAL_BYTES: usize = 384;
-/// The form of RFC 5322 dates.
+/// The `strftime` format of RFC 5322 dates.
 const DATE: &str = "%a, %d %b %Y %H:%M:%S %z";
 
 thread_local! {
-    /// The second that was asked for last, and its date: many messages come within one.
+    /// Cache of the last formatted date, keyed by its second. Many messages arrive within the same
+    /// second.
     static LAST_DATE: RefCell<(u64, String)> = const { RefCell::new((u64::MAX, String::new())) };
 }
 
-/// What the field tells.
+/// The values that go into a `Received` field.
 #[derive(Clone, Debug)]
 pub struct ReceivedFacts<'a> {
-    /// Name given in EHLO or HELO; filtered to printable ASCII here.
+    /// The name given in EHLO or HELO. It is reduced to printable ASCII when the field is written.
     pub helo: &'a str,
-    /// The client; `None` when `hide-message-source` leaves it out.
+    /// The client's address, or `None` if `hide-message-source` omits it.
     pub client: Option<IpAddr>,
-    /// This host.
+    /// The name of this host.
     pub by: &'a str,
-    /// The message.
+    /// The message id.
     pub id: MessageId,
-    /// How it came.
+    /// The protocol over which the message was received.
     pub protocol: Protocol,
-    /// `TLSv1.3`, `TLS_AES_256_GCM_SHA384`; `None` in clear.
+    /// TLS version and cipher suite, such as `TLSv1.3` and `TLS_AES_256_GCM_SHA384`. `None` for
+    /// plaintext.
     pub tls: Option<(&'a str, &'a str)>,
-    /// What the client's certificate is worth (`verified`, `not verified, expired`), if one was
-    /// shown.
+    /// The verification result of the client certificate (`verified`, `not verified, expired`), if
+    /// the client presented one.
     pub client_certificate: Option<&'a str>,
     /// The recipient, when there is exactly one.
     pub recipient: Option<&'a str>,
-    /// When.
+    /// The time of reception.
     pub at: Timestamp,
 }
 
-/// What decides the `with` keyword.
+/// The session properties that determine the `with` keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Protocol {
     /// EHLO was used.
     pub esmtp: bool,
-    /// Inside TLS.
+    /// The session used TLS.
     pub tls: bool,
-    /// After AUTH.
+    /// The client authenticated with AUTH.
     pub auth: bool,
     /// The message uses SMTPUTF8.
     pub utf8: bool,
-    /// It was no SMTP, but a request over HTTP.
+    /// The message was submitted over HTTP instead of SMTP.
     pub http: bool,
 }
 
@@ -77,7 +80,7 @@ impl Protocol {
     }
 }
 
-/// The folded field, CRLF included.
+/// Formats the `Received` field, folded and with its final CRLF.
 #[must_use]
 pub fn received(facts: &ReceivedFacts<'_>) -> String {
     let mut field = String::with_capacity(USUAL_BYTES);
@@ -100,7 +103,7 @@ pub fn received(facts: &ReceivedFacts<'_>) -> String {
     finish(field, facts.recipient, facts.at)
 }
 
-/// The same for a message that came in a file.
+/// Formats the `Received` field for a message from the pickup directory.
 #[must_use]
 pub fn picked_up(by: &str, id: MessageId, recipient: Option<&str>, at: Timestamp) -> String {
     finish(format!("Received: by {by} (Convoy, from pickup) id {id}"), recipient, at)
@@ -118,7 +121,7 @@ fn put(field: &mut String, text: fmt::Arguments<'_>) {
     field.write_fmt(text).expect("writing to a string cannot fail");
 }
 
-/// An RFC 5322 date in the local zone.
+/// Formats an RFC 5322 date in the local time zone.
 #[must_use]
 pub fn date(at: Timestamp) -> String {
     with_date(at, str::to_owned)
@@ -133,7 +136,7 @@ fn with_date<T>(at: Timestamp, read: impl FnOnce(&str) -> T) -> T {
     })
 }
 
-/// The inside of an address literal (RFC 5321 4.1.3).
+/// Formats an address literal without its brackets (RFC 5321 4.1.3).
 #[must_use]
 pub fn literal(address: IpAddr) -> String {
     Literal(address).to_string()
@@ -150,8 +153,8 @@ impl fmt::Display for Literal {
     }
 }
 
-/// A name that a client chose, made safe for a header: what is not a plain visible character, and
-/// what would open a comment or end the field, becomes `?`; at most 255 characters are kept.
+/// Sanitizes a client-supplied name for use in a header. Characters that are not printable ASCII,
+/// or that could open a comment or end the field, become `?`. At most 255 characters are kept.
 fn printable(name: &str) -> impl Iterator<Item = char> {
     let is_plain =
         |c: char| c.is_ascii_graphic() && !matches!(c, '(' | ')' | '<' | '>' | ';' | '\\' | '"');
@@ -177,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn the_field_tells_client_encryption_and_id() {
+    fn the_field_has_client_tls_and_id() {
         let field = received(&facts());
         assert!(
             field.starts_with("Received: from client.example ([192.0.2.1])\r\n\t(using TLSv1.3")
@@ -190,21 +193,21 @@ mod tests {
     }
 
     #[test]
-    fn a_date_is_that_of_its_own_second() {
+    fn the_date_cache_never_returns_another_second() {
         for at in [0, 999, 1000, 61_999, 1000, 0].map(Timestamp) {
             assert_eq!(date(at), at.local().strftime(DATE).to_string());
         }
     }
 
     #[test]
-    fn a_file_has_no_client() {
+    fn a_pickup_message_has_no_from_clause() {
         let field = picked_up("mx.example", MessageId(0), None, Timestamp(0));
         let start = "Received: by mx.example (Convoy, from pickup) id 00000000000000000000000000;";
         assert!(field.starts_with(start) && field.ends_with("\r\n"), "{field}");
     }
 
     #[test]
-    fn a_hostile_name_cannot_leave_the_field() {
+    fn a_hostile_helo_name_cannot_inject_headers() {
         let field = received(&ReceivedFacts { helo: "x\r\nY: (z\"", ..facts() });
         assert!(field.starts_with("Received: from x??Y:??z? "), "{field}");
         assert_eq!(field.matches("\r\n").count(), field.matches("\r\n\t").count() + 1);
@@ -224,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn literals_of_both_families() {
+    fn ipv4_and_ipv6_address_literals() {
         assert_eq!(literal("::1".parse().unwrap()), "IPv6:::1");
         assert_eq!(literal("::ffff:192.0.2.7".parse().unwrap()), "192.0.2.7");
     }

@@ -1,7 +1,7 @@
-//! The accounting record: all that a row of any accounting file can show about one event.
+//! The accounting record, which holds every value that an accounting file can show for one event.
 //!
-//! Built by the proposer (ingress for receptions, delivery for outcomes), carried in the entry
-//! that changes the queue, formatted by the collector for each accounting file.
+//! The proposer builds it (ingress for receptions, delivery for outcomes). It travels in the log
+//! entry that changes the queue, and the collector formats it for each accounting file.
 
 use std::net::Ipv4Addr;
 
@@ -13,7 +13,7 @@ use crate::{Class, Envelope, Origin, Outcome, TlsInfo, status};
 /// The kind of event, `type` in an accounting file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RecordType {
-    /// `d`: delivered, discarded or filed.
+    /// `d`: delivered, discarded or written to a file.
     Delivery,
     /// `b`: bounced here, expired, or deleted by an administrator.
     Bounce,
@@ -23,16 +23,16 @@ pub enum RecordType {
     TransientQueue,
     /// `r`: received.
     Receipt,
-    /// `rb`: a bounce that came back by mail.
+    /// `rb`: an asynchronous bounce, received by mail.
     RemoteBounce,
-    /// `rs`: another delivery status that came back by mail.
+    /// `rs`: any other delivery status received by mail.
     RemoteStatus,
     /// `f`: a feedback loop report.
     FeedbackLoop,
 }
 
 impl RecordType {
-    /// All types, in the order of the reference.
+    /// All record types, in the order in which the reference lists them.
     pub const ALL: [Self; 8] = [
         Self::Delivery,
         Self::Bounce,
@@ -74,7 +74,7 @@ impl RecordType {
         }
     }
 
-    /// Reads either form, in any case, and further names that PowerMTA's manual has.
+    /// Parses a short or long name, or one of the aliases in PowerMTA's manual, ignoring case.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let names =
@@ -86,7 +86,7 @@ impl RecordType {
     }
 }
 
-/// One event. A field that does not apply is empty.
+/// One accounting event. Fields that do not apply are empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// Kind of event.
@@ -97,7 +97,7 @@ pub struct Record {
     pub queued_at: Option<Timestamp>,
     /// `timeFirstAttempt`.
     pub first_attempt_at: Option<Timestamp>,
-    /// The message, for logs and `mtactl`; not a column.
+    /// The message id, for logs and `mtactl`. It is not a column.
     pub message: Option<MessageId>,
     /// `orig`.
     pub orig: String,
@@ -162,17 +162,17 @@ pub struct Record {
     /// `possibleDuplicate`: an earlier attempt at this recipient had an unknown result. Set by the
     /// queue when it applies the result.
     pub possible_duplicate: bool,
-    /// `header_X`: name as the configuration spells it without the prefix, and value. Only headers
-    /// that some accounting file asks for.
+    /// `header_X`: pairs of header name (as spelled in the configuration, without the prefix) and
+    /// value. Only headers that an accounting file requests are included.
     pub headers: Vec<(String, String)>,
-    /// What only rows have that were read in a report.
+    /// Extra fields for rows that come from an inbound bounce or complaint.
     pub report: Option<Box<ReportFacts>>,
 }
 
-/// What a report said, beyond what rows of other types have.
+/// The accounting fields that only inbound bounces and complaints have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReportFacts {
-    /// `format`: in which form it came.
+    /// `format`: the format of the report.
     pub format: String,
     /// `dsnReportingMta` and `reportingMta`.
     pub reporting_mta: String,
@@ -182,7 +182,8 @@ pub struct ReportFacts {
     pub user_agent: String,
     /// `reportedDomain`.
     pub reported_domain: String,
-    /// `arf_X`: name as the configuration spells it without the prefix, and value.
+    /// `arf_X`: pairs of ARF field name (as spelled in the configuration, without the prefix) and
+    /// value.
     pub fields: Vec<(String, String)>,
 }
 
@@ -232,11 +233,12 @@ impl Record {
         }
     }
 
-    /// A record of `kind` about one recipient, with all that the envelope tells.
+    /// Creates a record of `kind` for one recipient and fills in all fields that come from the
+    /// envelope.
     ///
     /// # Panics
     ///
-    /// When the envelope has no recipient of that number.
+    /// Panics if the envelope has no recipient with index `number`.
     #[must_use]
     pub fn of(kind: RecordType, logged_at: Timestamp, envelope: &Envelope, number: usize) -> Self {
         let recipient = &envelope.recipients[number];
@@ -269,7 +271,7 @@ impl Record {
                 record.rcv_destination_ip = local.to_string();
                 record.set_received_tls(tls.as_ref());
             }
-            // PowerMTA's rows know two types: what does not come over SMTP is the other one.
+            // PowerMTA has only two source types, so everything other than SMTP is `api`.
             Origin::Pickup { host } => {
                 record.src_type = "api".to_owned();
                 record.src_mta = format!("{host} ({})", Ipv4Addr::LOCALHOST);
@@ -286,7 +288,7 @@ impl Record {
         }
     }
 
-    /// Fills the columns that tell the result: `dsnAction`, `dsnStatus`, `dsnDiag`, `dsnMta`.
+    /// Fills in the result columns: `dsnAction`, `dsnStatus`, `dsnDiag` and `dsnMta`.
     pub fn set_outcome(&mut self, outcome: &Outcome) {
         self.dsn_action = match outcome.class {
             Class::Delivered => "relayed",

@@ -1,8 +1,8 @@
-//! Mail that tells of other mail: what became of a delivery (RFC 3464, and forms that are older),
-//! and who complained (RFC 5965).
+//! Parsers for inbound reports: asynchronous bounces (RFC 3464 and older formats) and FBL
+//! complaints (RFC 5965).
 //!
-//! Strangers write it. What is looked at is bounded in bytes, parts, depth and recipients, and every
-//! fact that comes out is one line of bearable length.
+//! The input is untrusted. Parsing is limited in bytes, MIME parts, nesting depth and recipients,
+//! and every extracted value is a single line of limited length.
 
 mod arf;
 mod custom_pattern;
@@ -21,66 +21,68 @@ use self::mime::Part;
 use crate::Status;
 use crate::headers::Headers;
 
-/// Bytes of a message that are looked at: reports say first what they have to say.
+/// Maximum number of bytes of a message to parse. Reports put the relevant data first.
 const READ_BYTES: usize = 512 << 10;
-/// A report about more recipients is not read.
+/// Maximum number of recipients in a report. A report with more is treated as malformed.
 pub const RECIPIENTS_MAX: usize = 1000;
-/// Bytes that are kept of the header of the message that a report is about.
+/// Maximum number of bytes to keep of the original message's header.
 const ORIGINAL_BYTES: usize = 64 << 10;
 
-/// What a message turned out to be.
+/// The result of parsing a message as a report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reading {
-    /// It tells what became of a delivery.
+    /// A bounce or other delivery status report.
     Delivery(DeliveryReport),
-    /// It tells of a complaint.
+    /// An FBL complaint.
     Complaint(Complaint),
-    /// It is meant to tell of this, and does not.
+    /// A report of the given kind that is malformed, with the reason.
     Broken(About, &'static str),
-    /// No report.
+    /// The message is not a report.
     Other,
 }
 
-/// What reports tell of.
+/// The kind of an inbound report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum About {
-    /// Deliveries.
+    /// A bounce or other delivery status report.
     Delivery,
-    /// Complaints.
+    /// An FBL complaint.
     Complaint,
 }
 
-/// What another server says of a message that it had taken.
+/// A delivery status report from another server about a message that it had accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeliveryReport {
-    /// In which form: `dsn`, `qmail`, `exim`, `sendmail`, or the name of a file with an expression.
+    /// The report's format: `dsn`, `qmail`, `exim`, `sendmail`, or the name of a file with a custom
+    /// pattern.
     pub format: Cow<'static, str>,
-    /// Envelope sender of the message, if that is not to whom the report came.
+    /// Envelope sender of the original message, if it differs from the address that received the
+    /// report.
     pub sender: String,
-    /// `ENVID` of the message.
+    /// `ENVID` of the original message.
     pub envid: String,
-    /// Who reports; may be empty, as every text here.
+    /// The MTA that generated the report. Like all strings here, it may be empty.
     pub reporting_mta: String,
-    /// At least one.
+    /// The reported recipients; at least one.
     pub recipients: Vec<Reported>,
-    /// The message.
+    /// The header of the original message.
     pub original: Original,
 }
 
-/// What became of one recipient.
+/// The reported status of one recipient.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reported {
-    /// In one word.
+    /// The DSN action, such as `failed` or `delayed`.
     pub action: Action,
-    /// Its address.
+    /// The recipient's final address.
     pub recipient: String,
-    /// Its address at first, with the type: `rfc822;user@host`.
+    /// The recipient's original address, with its type: `rfc822;user@host`.
     pub original_recipient: String,
-    /// Why.
+    /// The enhanced status code.
     pub status: Status,
-    /// Why, in the words of the server that decided: `smtp;550 no such user`.
+    /// The diagnostic from the remote server, such as `smtp;550 no such user`.
     pub diagnostic: String,
-    /// The server that decided.
+    /// The remote server that gave the diagnostic.
     pub mta: String,
 }
 
@@ -98,7 +100,7 @@ impl Action {
     const ALL: [Self; 5] =
         [Self::Failed, Self::Delayed, Self::Delivered, Self::Relayed, Self::Expanded];
 
-    /// As reports write it.
+    /// The keyword used in the `Action` field.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -115,12 +117,12 @@ impl Action {
     }
 }
 
-/// The header of the message that a report is about, as far as it came back.
+/// As much of the original message's header as the report returned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Original(Vec<u8>);
 
 impl Original {
-    /// Takes the header section at the start of a text.
+    /// Copies the header section at the start of `text`.
     fn new(text: &[u8]) -> Self {
         let section = Headers::parse(text.trim_ascii_start()).section();
         let mut end = section.len().min(ORIGINAL_BYTES);
@@ -130,7 +132,7 @@ impl Original {
         Self(section[..end].to_vec())
     }
 
-    /// The first part that is the message or its header.
+    /// Takes the header from the first MIME part that holds the original message or its header.
     fn among(parts: &[Part<'_>]) -> Self {
         const KINDS: [&str; 6] = [
             "message/rfc822",
@@ -148,7 +150,7 @@ impl Original {
         self.0.is_empty()
     }
 
-    /// The values of these fields, as far as they are there.
+    /// The names and values of those of `names` that are present.
     #[must_use]
     pub fn values(&self, names: &[String]) -> Vec<(String, String)> {
         let headers = Headers::parse(&self.0);
@@ -156,13 +158,13 @@ impl Original {
         names.iter().filter_map(value).collect()
     }
 
-    /// The address in a field.
+    /// The address in the header field `name`.
     fn address(&self, name: &str) -> Option<String> {
         extract::address(&Headers::parse(&self.0).get(name)?)
     }
 }
 
-/// Reads a message: header, blank line, body, lines that end with CRLF.
+/// Parses a complete message (header, blank line and body, with CRLF line endings) as a report.
 #[must_use]
 pub fn read(message: &[u8]) -> Reading {
     let message = &message[..message.len().min(READ_BYTES)];

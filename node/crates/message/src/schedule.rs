@@ -1,16 +1,17 @@
-//! When a message may be sent: `x-schedule:`, and `*schedule` of mail merges.
+//! Delivery schedules, which restrict when a message may be sent. They come from `x-schedule:` or,
+//! in a mail merge, `*schedule`.
 
 use convoy_base::clock::Timestamp;
 
-/// Spans that one message may name.
+/// Maximum number of time spans per message.
 const MAX_SPANS: usize = 100;
 
-/// A span of time: from its first moment to the one behind its last.
+/// A half-open time interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// It begins then.
+    /// The start, inclusive.
     pub from: Timestamp,
-    /// It is over then.
+    /// The end, exclusive.
     pub until: Timestamp,
 }
 
@@ -18,43 +19,44 @@ pub struct Span {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schedule(Vec<Span>);
 
-/// What a schedule says about a moment.
+/// Whether a schedule allows sending at a given time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
     /// The message may be sent.
     Now,
-    /// It has to wait until then.
+    /// The message must wait until the given time.
     From(Timestamp),
-    /// It will never be sent any more.
+    /// The last span has ended, so the message will never be sent.
     Over,
 }
 
-/// Why a text is no schedule.
+/// An error from parsing a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadSchedule {
-    /// It has another form.
+    /// The syntax is wrong.
     #[error("spans like 2030-01-31 08:00:00/2030-01-31 17:30:00 are expected")]
     Form,
-    /// A span is over before it begins.
+    /// A span does not end after it starts.
     #[error("a span ends before it begins")]
     Backwards,
-    /// It cannot be kept.
+    /// There are too many spans to store.
     #[error("more than {MAX_SPANS} spans")]
     TooLong,
 }
 
 impl Schedule {
-    /// A schedule of these spans; none without any.
+    /// Creates a schedule. Returns `None` if `spans` is empty.
     #[must_use]
     pub fn new(spans: Vec<Span>) -> Option<Self> {
         (!spans.is_empty()).then_some(Self(spans))
     }
 
-    /// Reads `START/END, START/END`, each `YYYY-MM-DD HH:MM:SS` in the time zone of this node.
+    /// Parses `START/END, START/END`, where each time is `YYYY-MM-DD HH:MM:SS` in this node's time
+    /// zone.
     ///
     /// # Errors
     ///
-    /// Says what is wrong.
+    /// Fails on a syntax error, an empty or reversed span, or too many spans.
     pub fn parse(text: &str) -> Result<Self, BadSchedule> {
         let mut spans = Vec::new();
         for part in text.split(',') {
@@ -78,7 +80,7 @@ impl Schedule {
         &self.0
     }
 
-    /// May the message be sent at `now`, and if not, when?
+    /// Returns whether the message may be sent at `now` and, if not, when it next may be.
     #[must_use]
     pub fn turn(&self, now: Timestamp) -> Turn {
         if self.0.iter().any(|span| span.from <= now && now < span.until) {
@@ -88,7 +90,7 @@ impl Schedule {
         later.min().map_or(Turn::Over, Turn::From)
     }
 
-    /// When the last span is over.
+    /// The end of the last span.
     #[must_use]
     pub fn end(&self) -> Timestamp {
         self.0.iter().map(|span| span.until).max().unwrap_or_default()
@@ -100,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_waits_for_its_spans_and_is_late_behind_the_last() {
+    fn a_message_waits_for_the_next_span_and_expires_after_the_last() {
         let span = |from, until| Span { from: Timestamp(from), until: Timestamp(until) };
         let schedule = Schedule::new(vec![span(50, 60), span(10, 20), span(15, 30)]).unwrap();
         let at = |moment| Turn::From(Timestamp(moment));
@@ -120,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_are_read_in_the_local_time() {
+    fn spans_are_parsed_in_local_time() {
         let text =
             "2030-01-31 08:00:00 / 2030-01-31 17:30:00,2030-02-01 08:00:00/2030-02-02 09:00:00";
         let schedule = Schedule::parse(text).unwrap();
@@ -140,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_schedule_is_refused() {
+    fn invalid_schedules_are_rejected() {
         let span = "2030-01-31 08:00:00/2030-01-31 17:30:00";
         let many = vec![span; MAX_SPANS + 1].join(", ");
         for (text, expected) in [

@@ -1,9 +1,9 @@
-//! Texts of enhanced status codes (RFC 3463, and IANA's registry of them), as accounting files print them
-//! in parentheses.
+//! Descriptions of enhanced status codes (RFC 3463 and the IANA registry), which accounting files
+//! print in parentheses.
 
 use crate::Status;
 
-/// Detail texts by subject and detail, without the class.
+/// Descriptions by subject and detail number. The class does not affect them.
 const DETAILS: &[(u16, u16, &str)] = &[
     (0, 0, "undefined status"),
     (1, 0, "unknown address-related status"),
@@ -86,12 +86,13 @@ const DETAILS: &[(u16, u16, &str)] = &[
     (7, 30, "REQUIRETLS support required"),
 ];
 
-/// What a status says; `undefined status` for details that have no text.
+/// The description of a status code, or `undefined status` if it has none.
 #[must_use]
 pub fn text(status: Status) -> &'static str {
     match status {
         Status(2, 1, 5) => "destination address valid",
-        // The texts below say what is wrong. Servers accept mail with 2.6.0, and nothing is then.
+        // The table describes failures. Servers accept mail with codes such as 2.6.0, for which
+        // those texts would mislead.
         Status(2, _, _) => "success",
         Status(4, 0, 0) => "transient failure",
         Status(_, subject, detail) => DETAILS
@@ -101,7 +102,8 @@ pub fn text(status: Status) -> &'static str {
     }
 }
 
-/// Code and text as accounting files have them: `5.1.1 (bad destination mailbox address)`.
+/// Formats a code with its description, as in accounting files: `5.1.1 (bad destination mailbox
+/// address)`.
 #[must_use]
 pub fn labelled(status: Status) -> String {
     format!("{status} ({})", text(status))
@@ -112,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_carry_the_texts_that_consumers_match() {
+    fn codes_have_the_descriptions_that_consumers_expect() {
         for (status, expected) in [
             (Status(2, 0, 0), "2.0.0 (success)"),
             (Status(2, 1, 5), "2.1.5 (destination address valid)"),
@@ -122,7 +124,7 @@ mod tests {
             (Status(5, 0, 0), "5.0.0 (undefined status)"),
             (Status(4, 0, 0), "4.0.0 (transient failure)"),
             (Status(5, 7, 30), "5.7.30 (REQUIRETLS support required)"),
-            // By Gmail.
+            // Codes that Gmail uses.
             (Status(4, 7, 28), "4.7.28 (mail flood detected)"),
             (Status(5, 7, 26), "5.7.26 (multiple authentication checks failed)"),
             (Status(5, 7, 999), "5.7.999 (undefined status)"),
@@ -132,10 +134,10 @@ mod tests {
     }
 
     #[test]
-    fn details_stand_once_each() {
+    fn the_table_has_no_duplicates() {
         for (i, (subject, detail, _)) in DETAILS.iter().enumerate() {
             let again = DETAILS[i + 1..].iter().any(|(s, d, _)| (s, d) == (subject, detail));
-            assert!(!again, "{subject}.{detail} stands twice");
+            assert!(!again, "{subject}.{detail} is listed twice");
         }
     }
 }

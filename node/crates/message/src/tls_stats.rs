@@ -1,24 +1,24 @@
-//! What happened with TLS on the way to other servers, counted. Counts of several nodes or domains
-//! are added; each list is bounded, since parts of it come from other servers.
+//! TLS statistics for SMTP sessions. Statistics of several nodes or domains can be merged. Every
+//! list is bounded, because remote servers control some of its contents.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 
-/// Different names in one list; what comes later counts as [`OTHER`].
+/// Maximum number of distinct names in one list. Further names are counted under [`OTHER`].
 const NAMES_MAX: usize = 24;
-/// Characters of a reason that are kept.
+/// Maximum stored length of a failure reason, in characters.
 const REASON_MAX: usize = 200;
-/// What has no place in a full list.
+/// The name of the overflow entry in a full list.
 const OTHER: &str = "other";
 
-/// How often something was seen, by name.
+/// A bounded set of counters, keyed by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts(Vec<(String, u64)>);
 
 impl Counts {
-    /// Counts a name.
+    /// Adds `count` to the counter for `name`.
     pub fn add(&mut self, name: &str, count: u64) {
         if let Some((_, known)) = self.0.iter_mut().find(|(known, _)| known == name) {
             *known += count;
@@ -34,7 +34,7 @@ impl Counts {
         self.0.iter().map(|(name, count)| (name.as_str(), *count))
     }
 
-    /// How often a name was seen.
+    /// The count for `name`, or zero.
     #[must_use]
     pub fn of(&self, name: &str) -> u64 {
         self.iter().find(|(known, _)| *known == name).map_or(0, |(_, count)| count)
@@ -45,44 +45,44 @@ impl Counts {
     }
 }
 
-/// Failures of one kind.
+/// Statistics for one kind of TLS failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsFailures {
-    /// How many.
+    /// The number of failures.
     pub count: u64,
-    /// When the last one happened.
+    /// The time of the latest failure.
     pub last_at: Timestamp,
-    /// Why, in the words of the log.
+    /// The reason for the latest failure, as it was logged.
     pub last_reason: String,
 }
 
 /// Counts of sessions and failures.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsTally {
-    /// Sessions in TLS.
+    /// Sessions that used TLS.
     pub encrypted: u64,
-    /// Of them, those that resumed an earlier one.
+    /// TLS sessions that resumed an earlier session.
     pub resumed: u64,
-    /// Sessions in clear.
+    /// Plaintext sessions.
     pub clear: u64,
-    /// Attempts at a host that TLS let fail: no session.
+    /// Connection attempts that gave no session because of a TLS failure.
     pub failed: u64,
-    /// Versions of the protocol.
+    /// Sessions by TLS protocol version.
     pub protocols: Counts,
-    /// Ciphers, by OpenSSL's names.
+    /// Sessions by cipher suite, with OpenSSL names.
     pub ciphers: Counts,
-    /// Key exchange groups.
+    /// Sessions by key exchange group.
     pub groups: Counts,
-    /// What certificates were worth.
+    /// Sessions by certificate verification result.
     pub verdicts: Counts,
-    /// Why sessions were in clear.
+    /// Plaintext sessions by the reason why TLS was not used.
     pub clear_reasons: Counts,
-    /// By kind.
+    /// Failures by kind.
     pub failures: Vec<(String, TlsFailures)>,
 }
 
 impl TlsTally {
-    /// Sessions, encrypted or not.
+    /// The total number of sessions, encrypted or not.
     #[must_use]
     pub const fn sessions(&self) -> u64 {
         self.encrypted + self.clear
@@ -108,7 +108,7 @@ impl TlsTally {
         }
     }
 
-    /// Adds what was counted elsewhere.
+    /// Adds the statistics of `other` to these.
     pub fn merge(&mut self, other: &Self) {
         self.encrypted += other.encrypted;
         self.resumed += other.resumed;
@@ -125,14 +125,14 @@ impl TlsTally {
     }
 }
 
-/// What happened lately, by domain.
+/// Recent TLS statistics, by domain.
 #[derive(Clone, Debug, Default)]
 pub struct TlsLately {
-    /// How long ago the oldest of it may be.
+    /// The time window that the statistics cover.
     pub window: Duration,
-    /// By domain.
+    /// Statistics for each domain.
     pub domains: BTreeMap<String, TlsTally>,
-    /// Domains beyond those that are counted by name.
+    /// Combined statistics of the domains that exceed the limit on individually tracked domains.
     pub others: TlsTally,
 }
 
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tallies_add_up_and_the_latest_failure_speaks() {
+    fn merging_adds_counts_and_keeps_the_latest_failure_reason() {
         let mut one = TlsTally { encrypted: 2, clear: 1, ..TlsTally::default() };
         one.protocols.add("TLSv1.3", 2);
         one.fail("handshake", Timestamp(20), "later");

@@ -1,4 +1,4 @@
-//! TLS towards clients.
+//! Server-side TLS: builds the rustls configuration of listeners and verifies client certificates.
 
 pub mod failure;
 mod legacy_client_cert;
@@ -33,21 +33,22 @@ use crate::connector::verify::{Fault, Verdict};
 use crate::suite::error_text::spaced;
 use crate::suite::provider::{protocol_versions, provider};
 
-/// TLS of a listener, ready for use.
+/// The loaded TLS configuration of a listener.
 #[derive(Debug)]
 pub struct Acceptance {
-    /// For the handshake.
+    /// The rustls configuration for handshakes.
     pub config: Arc<ServerConfig>,
-    /// Judges what clients present.
+    /// The verifier for client certificates.
     pub authorities: Arc<ClientAuthorities>,
-    /// The certificates that clients are shown.
+    /// The certificates that the listener presents.
     pub certificates: Vec<Facts>,
 }
 
-/// Builds the configuration of a listener alone, see [`load`].
+/// Like [`load`], but returns only the rustls configuration.
 ///
 /// # Errors
-/// As [`load`].
+///
+/// Fails in the same cases as [`load`].
 pub fn server_config(
     tls: &ServerTls,
     ask_client_certificate: bool,
@@ -56,17 +57,18 @@ pub fn server_config(
     Ok(load(tls, ask_client_certificate, secrets)?.config)
 }
 
-/// Reads everything that a listener needs. Clients are asked for a certificate when there is a
-/// `ca_file` or `ask_client_certificate` is true; unless one is required, none is needed, and one
-/// that does not verify does not end the handshake: [`ClientAuthorities::judge`] tells later what
-/// it is worth. Tickets are made of `secrets`: they are good wherever the same secrets are, and as
-/// long as the same is demanded of clients.
+/// Loads the TLS configuration of a listener. Clients are asked for a certificate if there is a
+/// `ca_file` or `ask_client_certificate` is true. Unless a certificate is required, the handshake
+/// succeeds without one or with one that fails verification; `ClientCas::judge` gives the
+/// verification result afterwards. Session tickets are derived from `secrets`, and are valid on
+/// every node that has the same secrets and the same client certificate settings.
 ///
-/// Reads files; call it when the configuration is loaded, not per connection.
+/// This reads files, so call it when the configuration is loaded, not for each connection.
 ///
 /// # Errors
-/// When a file or a cipher list cannot be used, no version is left, or certificates are required
-/// without authorities.
+///
+/// Fails if a file or cipher list is unusable, all versions are disabled, or client certificates
+/// are required without a CA file.
 pub fn load(
     tls: &ServerTls,
     ask_client_certificate: bool,
@@ -86,22 +88,24 @@ pub fn load(
         builder.with_no_client_auth()
     };
     let mut config = builder.with_cert_resolver(Arc::new(certificates));
-    // A client that asks for another protocol was tricked into speaking to this port.
+    // ALPN guards against cross-protocol attacks: a client that asks for another protocol was
+    // tricked into connecting to this port.
     config.alpn_protocols = vec![b"smtp".to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.max_early_data_size = 0;
-    // Ciphers are taken in the order of the configuration, whatever the client would like best.
+    // Choose ciphers in the configured order, not in the client's order of preference.
     config.ignore_client_order = true;
     config.ticketer = Arc::new(Tickets::new(Arc::clone(secrets), authorities.binding(asks)));
     config.send_tls13_tickets = 1;
     Ok(Acceptance { config: Arc::new(config), authorities, certificates: facts })
 }
 
-/// As [`load`], for a listener whose clients speak HTTP. They are asked for a certificate when there
-/// is a `ca_file`.
+/// Like [`load`], but for an HTTP listener. Clients are asked for a certificate if there is a
+/// `ca_file`.
 ///
 /// # Errors
-/// As [`load`].
+///
+/// Fails in the same cases as [`load`].
 pub fn load_for_http(
     tls: &ServerTls,
     secrets: &Arc<TicketSecrets>,
@@ -112,12 +116,13 @@ pub fn load_for_http(
     Ok(Acceptance { config: Arc::new(config), ..acceptance })
 }
 
-/// The same certificates for browsers; and the facts about them. Where there is a `ca_file` they are
-/// asked for one of their own: they need none, and one that does not verify ends the handshake. Reads
-/// files.
+/// Loads the TLS configuration of the web monitor, and returns it with a description of its
+/// certificates. If there is a `ca_file`, browsers are asked for a client certificate. It is
+/// optional, but one that fails verification aborts the handshake. This reads files.
 ///
 /// # Errors
-/// As [`load`].
+///
+/// Fails in the same cases as [`load`].
 pub fn for_browsers(tls: &ServerTls) -> Result<(Arc<ServerConfig>, Vec<Facts>), TlsError> {
     let versions = protocol_versions(tls.versions)?;
     let provider = provider(tls.versions, &tls.ciphers, tls.ciphersuites.as_deref(), &tls.groups)?;
@@ -135,31 +140,33 @@ pub fn for_browsers(tls: &ServerTls) -> Result<(Arc<ServerConfig>, Vec<Facts>), 
     let mut config = builder.with_cert_resolver(Arc::new(certificates));
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
-    // Without a ticketer there is nothing to resume.
+    // There is no ticketer, so sessions cannot be resumed.
     config.send_tls13_tickets = 0;
     Ok((Arc::new(config), facts))
 }
 
-/// The authorities that a listener trusts for client certificates.
+/// The CAs and CRLs against which a listener verifies client certificates.
 #[derive(Debug)]
 pub struct ClientAuthorities {
     roots: Option<(Roots, Option<Arc<dyn ClientCertVerifier>>)>,
     revocations: Vec<CertificateRevocationListDer<'static>>,
-    /// No handshake without a certificate that verifies.
+    /// Whether the handshake fails without a valid client certificate.
     required: bool,
 }
 
-/// What a client's certificate is worth.
+/// The result of verifying a client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Judgement {
-    /// There is no name to compare, so the best is [`Verdict::Trusted`].
+    /// The level of trust. There is no name to check, so the best possible value is `Trusted`.
     pub verdict: Verdict,
-    /// Why it is not worth more.
+    /// The reason why verification failed, if it did.
     pub fault: Option<Fault>,
-    /// The verdict in the words of the `Received` field; none where no certificate was shown.
+    /// The result as worded in the `Received` field, or `None` if the client presented no
+    /// certificate.
     pub words: Option<&'static str>,
-    /// It is within its dates, and nobody has revoked it as far as that has to be known: it may
-    /// stand for a user whose certificate it is, whoever issued it.
+    /// Whether the certificate is within its validity period and passed any required revocation
+    /// check. It may then authenticate the user for whom it is configured, regardless of its
+    /// issuer.
     pub in_force: bool,
 }
 
@@ -175,18 +182,19 @@ impl Judgement {
 }
 
 impl ClientAuthorities {
-    /// Reads the files of authorities and of revocation lists; without authorities, every
-    /// certificate is untrusted.
+    /// Reads the CA and CRL files. Without a CA file, every certificate is untrusted.
     ///
     /// # Errors
-    /// When a file cannot be used, or certificates are required or revoked by nobody.
+    ///
+    /// Fails if a file is unusable, or if client certificates are required or a CRL file is set
+    /// without a CA file.
     pub fn load(tls: &ServerTls) -> Result<Self, TlsError> {
         let required = tls.require_client_certificate;
         let Some(path) = &tls.ca_file else {
             return match (required, &tls.crl_file) {
                 (true, _) => Err(TlsError::NoClientRoots("requiring client certificates needs")),
                 (false, Some(_)) => {
-                    Err(TlsError::NoClientRoots("revocation lists of clients need"))
+                    Err(TlsError::NoClientRoots("a CRL file for client certificates needs"))
                 }
                 (false, None) => Ok(Self { roots: None, revocations: Vec::new(), required }),
             };
@@ -194,7 +202,7 @@ impl ClientAuthorities {
         let roots = Roots::load(path)?;
         let revocations = tls.crl_file.as_deref().map(crl::load).transpose()?;
         let revocations = revocations.unwrap_or_default();
-        // A file may hold nothing but the clients' own certificates.
+        // The file may contain only pinned client certificates and no CA.
         if roots.store().is_empty() {
             return Ok(Self { roots: Some((roots, None)), revocations, required });
         }
@@ -214,8 +222,9 @@ impl ClientAuthorities {
         Ok(Self { roots: Some((roots, Some(verifier))), revocations, required })
     }
 
-    /// What the certificates that a client presented (`peer_certificates()` after the handshake)
-    /// are worth at `now`. The client has proved that it holds the key of the first.
+    /// Verifies the chain that a client presented (`peer_certificates()` after the handshake) as of
+    /// `now`. The handshake has already proved that the client holds the key of the first
+    /// certificate.
     #[must_use]
     pub fn judge(&self, presented: Option<&[CertificateDer<'_>]>, now: UnixTime) -> Judgement {
         let Some([end_entity, intermediates @ ..]) = presented else {
@@ -259,7 +268,7 @@ impl ClientAuthorities {
             Ok(_) => Ok(()),
             Err(_) if roots.pins(end_entity, now) => {
                 match crl::check(&self.revocations, end_entity, now) {
-                    // The operator trusts the certificate itself: its issuer need not be heard.
+                    // The certificate is pinned, so a CRL from its issuer is not required.
                     Ok(()) | Err(CertificateError::UnknownRevocationStatus) => Ok(()),
                     Err(error) => Err(error.into()),
                 }
@@ -272,8 +281,9 @@ impl ClientAuthorities {
         }
     }
 
-    /// A ticket carries the client's certificate past its verification, so it is good only where
-    /// the same is asked of clients, the same authorities count and the same is revoked.
+    /// The value to which session tickets are bound. A resumed session skips verification of the
+    /// client certificate, so a ticket must be valid only under the same client certificate mode,
+    /// CAs and CRLs.
     fn binding(&self, asks: bool) -> Binding {
         let how: &[u8] = match (asks, self.required) {
             (false, _) => b"do not ask",
@@ -296,7 +306,7 @@ fn fault(error: &Error, end_entity: &CertificateDer<'_>) -> Fault {
             Fault::Other("it has been revoked".to_owned())
         }
         Error::InvalidCertificate(CertificateError::UnknownRevocationStatus) => {
-            Fault::Other("no revocation list tells of it".to_owned())
+            Fault::Other("no revocation list covers it".to_owned())
         }
         Error::InvalidCertificate(
             CertificateError::ExpiredRevocationList
@@ -310,7 +320,7 @@ const UNUSABLE: &str = "not verified, unusable";
 const REVOKED: &str = "not verified, revoked";
 const REVOCATION_UNKNOWN: &str = "not verified, revocation unknown";
 
-/// A fixed form for programs that read `Received`.
+/// The fixed wording of a verification failure, for software that parses `Received` fields.
 const fn words(error: &Error, fault: &Fault) -> &'static str {
     match (error, fault) {
         (Error::InvalidCertificate(CertificateError::Revoked), _) => REVOKED,
@@ -330,14 +340,15 @@ const fn words(error: &Error, fault: &Fault) -> &'static str {
     }
 }
 
-/// Asks for a certificate. Unless it has to verify, it takes any, as long as the client holds its
-/// key, or that cannot be found out: [`ClientAuthorities::judge`] gives nothing for such a one.
+/// A rustls verifier that requests a client certificate. Unless verification is mandatory, it
+/// accepts any certificate for which the client proves possession of the key, or for which that
+/// proof cannot be checked. `ClientCas::judge` treats the latter as untrusted.
 #[derive(Debug)]
 struct Ask {
     algorithms: WebPkiSupportedAlgorithms,
     hints: Vec<DistinguishedName>,
     authorities: Arc<ClientAuthorities>,
-    /// One that is shown has to verify.
+    /// Whether a presented certificate must pass verification.
     verifies: bool,
 }
 
@@ -348,7 +359,8 @@ impl Ask {
         Self { algorithms, hints, authorities: Arc::clone(authorities), verifies }
     }
 
-    /// Looks again at a signature that the library could not check.
+    /// Rechecks a handshake signature that rustls could not verify because of the certificate's
+    /// format.
     fn signature(
         &self,
         checked: Result<HandshakeSignatureValid, Error>,

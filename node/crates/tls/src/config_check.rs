@@ -1,8 +1,8 @@
-//! What a configuration says about TLS, tried out before it is used: every certificate, key,
-//! authority and cipher list, with the place where it is configured.
+//! Validation of a configuration's TLS settings. Every certificate, key, CA file and cipher list is
+//! loaded, and problems are reported at the line that configures it.
 //!
-//! For `--check-config` and for a reload: an error refuses the configuration, so that a node never
-//! runs with a listener that cannot speak TLS.
+//! Used by `--check-config` and by reloads. An error rejects the configuration, so that a node
+//! never runs with a listener that cannot do TLS.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -24,16 +24,16 @@ use crate::connector::Connector;
 use crate::suite::cipher;
 use crate::{TlsError, Use};
 
-/// What is certain to be said once need not be said for each of thousands of sections.
+/// Maximum number of diagnostics, so that a problem is not repeated for thousands of sections.
 const DIAGNOSTICS_MAX: usize = 200;
 
-/// The switches of versions towards servers.
+/// The directives that enable the outbound TLS versions.
 const VERSIONS: [&str; 2] = ["smtp-tls-allow-tlsv1.2", "smtp-tls-allow-tlsv1.3"];
 
 /// Checks a file of HTTP headers. The HTTP client supplies it, because it is built on this crate.
 pub type CheckHeaders = fn(&Path) -> Result<(), String>;
 
-/// Tries out the TLS of a whole configuration. Reads files.
+/// Validates all TLS settings of a configuration. This reads files.
 #[must_use]
 pub fn check_with(config: &Config, now: Timestamp, check_headers: CheckHeaders) -> Vec<Diagnostic> {
     let mut check = Check { config, now, check_headers, said: HashSet::new(), found: Vec::new() };
@@ -62,7 +62,7 @@ pub fn check_with(config: &Config, now: Timestamp, check_headers: CheckHeaders) 
     if let Some(path) = &config.server.https_ca_file {
         match Roots::load(path) {
             Ok(roots) if roots.store().is_empty() => {
-                let message = format!("{}: no authority in this file", path.display());
+                let message = format!("{}: no CA certificate in this file", path.display());
                 check.say(Severity::Error, Some(path), message);
             }
             Ok(_) => check.roots(path),
@@ -92,7 +92,8 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    /// Effect of every list; whether it selects anything is found out where it is used.
+    /// Warns about parts of cipher lists that have no effect. A list that selects nothing is
+    /// reported where it is used.
     fn cipher_lists(&mut self) {
         for list in &self.config.cipher_positions {
             let selection = if list.directive.ends_with("suites") {
@@ -107,7 +108,7 @@ impl Check<'_> {
                 let at = list.position.right(column);
                 let width = note.word().chars().count();
                 let mut found = diagnostic(Severity::Warning, note.to_string(), Some(&at), width);
-                found.help = Some(format!("what is left: {}", selection.list()));
+                found.help = Some(format!("the list selects: {}", selection.list()));
                 self.found.push(found);
             }
         }
@@ -120,7 +121,7 @@ impl Check<'_> {
         let files = std::iter::once(&tls.certificate).chain(&tls.further_certificates);
         let chains: Vec<_> =
             files.filter_map(|file| self.certificate(file, &tls.key_files, Use::Server)).collect();
-        // One that does not load may be the one with the name.
+        // Check the host name only if all certificates loaded, since a missing one might cover it.
         let all = chains.len() > tls.further_certificates.len();
         let leaves = chains.iter().filter_map(|certified| certified.cert.first());
         let flaw = chain::wrong_name(leaves, &self.config.server.host_name);
@@ -140,13 +141,14 @@ impl Check<'_> {
         let lists = path.map(crl::load).and_then(Result::ok).unwrap_or_default();
         for issuer in crl::overdue(&lists, self.now) {
             let message = format!(
-                "the revocation list of {issuer} is out of date: no certificate of its verifies"
+                "the revocation list of {issuer} is out of date: all certificates from this CA \
+                 fail verification"
             );
             path.iter().for_each(|path| self.warn(path, &message));
         }
     }
 
-    /// What is shown to a web server that something is posted to, and by what that is verified.
+    /// Checks an HTTP endpoint's client certificate, CA file and extra headers.
     fn endpoint(&mut self, to: &Endpoint) {
         if let Err(error) = Connector::new(&to.tls, None) {
             self.error(&error);
@@ -164,7 +166,7 @@ impl Check<'_> {
         }
     }
 
-    /// The TLS of a queue.
+    /// Checks the outbound TLS settings of a queue.
     fn client(&mut self, tls: &ClientTls, domain: &str, vmta: &str) {
         match Connector::new(tls, None) {
             Err(TlsError::NoVersions) => self.no_versions(domain, vmta),
@@ -179,7 +181,7 @@ impl Check<'_> {
         }
     }
 
-    /// Where the last one is switched off.
+    /// Reports that all TLS versions are disabled, at the last directive that disables one.
     fn no_versions(&mut self, domain: &str, vmta: &str) {
         let settings = self.config.show_settings(domain, vmta).into_iter();
         let switches = settings.filter(|(name, ..)| VERSIONS.contains(&name.as_str()));
@@ -205,8 +207,8 @@ impl Check<'_> {
         }
     }
 
-    /// Why a file does not load, which another fault may have hidden so far, or what is unusual
-    /// about it.
+    /// Loads and checks one certificate file. This also reports load errors that an earlier error
+    /// may have masked.
     fn certificate(
         &mut self,
         file: &CertificateFile,
@@ -266,7 +268,8 @@ impl Check<'_> {
         self.say(Severity::Error, path, error.to_string());
     }
 
-    /// At every place that gives the list; a list that is nobody's comes from a default.
+    /// Reports a cipher error at every directive that gives the list. A list without a position
+    /// comes from a default.
     fn cipher_error(&mut self, error: &cipher::CipherError) {
         let lists = self.config.cipher_positions.iter().filter(|list| list.list == error.text());
         let places: Vec<_> = lists.map(|list| list.position.clone()).collect();
@@ -283,7 +286,8 @@ impl Check<'_> {
         }
     }
 
-    /// Says something once, at the first place that names the file.
+    /// Adds a diagnostic at the first directive that names the file, unless it was already
+    /// reported.
     fn say(&mut self, severity: Severity, path: Option<&Path>, message: String) {
         if !self.said.insert((path.map(Path::to_owned), message.clone())) {
             return;

@@ -1,4 +1,4 @@
-//! TLS towards other servers.
+//! Client-side TLS: outbound handshakes with certificate verification and session resumption.
 
 mod failure;
 mod handshake;
@@ -30,37 +30,39 @@ use crate::cert::roots::Roots;
 use crate::policy::Seen;
 use crate::suite::provider::{protocol_versions, provider};
 
-/// What a handshake with a server settled.
+/// The negotiated parameters and verification result of an outbound handshake.
 #[derive(Clone, Debug)]
 pub struct Established {
     /// Protocol and cipher, as accounting prints them.
     pub info: TlsInfo,
-    /// Bits of the symmetric key.
+    /// Size of the symmetric key in bits.
     pub bits: u16,
     /// Key exchange group.
     pub group: &'static str,
-    /// What the certificate is worth.
+    /// The verification result of the server's certificate.
     pub verdict: Verdict,
-    /// Why it is not worth more.
+    /// The reason why verification failed, if it did.
     pub fault: Option<Fault>,
-    /// For the decision.
+    /// The verification result as input for the TLS policy decision.
     pub seen: Seen,
-    /// The TLSA record that it matches by.
+    /// The TLSA record that the certificate matched.
     pub record: Option<String>,
     /// For the log: `TLSv1.2 connected with 128-bit ECDHE-RSA-AES128-GCM-SHA256`.
     pub summary: String,
     /// For the log: `Cert: /CN=mx.example; issuer=/CN=Authority; verified=no`.
     pub certificate: String,
-    /// An earlier session was resumed; verdict and fault are those of its full handshake.
+    /// Whether an earlier session was resumed. If so, `verdict` and `fault` come from that
+    /// session's full handshake.
     pub resumed: bool,
 }
 
-/// Makes TLS connections under one set of settings. Cheap to use from many tasks at once.
+/// Makes outbound TLS connections with one set of settings. It is cheap to share between many
+/// tasks.
 #[derive(Debug)]
 pub struct Connector {
     base: ClientConfig,
     roots: Option<Arc<Roots>>,
-    /// Tells its sessions from those of others.
+    /// A unique id that separates this connector's cached sessions from those of others.
     number: u64,
     sessions: Arc<Sessions>,
 }
@@ -68,11 +70,12 @@ pub struct Connector {
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
 
 impl Connector {
-    /// Reads the files of `tls`. Certificates are verified against its `ca_file`, else against
-    /// `system`, the authorities that the system trusts.
+    /// Loads the files named in `tls`. Certificates are verified against its `ca_file` or, if it
+    /// has none, against the system's CAs in `system`.
     ///
     /// # Errors
-    /// When a file or a cipher list cannot be used, or no version is left.
+    ///
+    /// Fails if a file or cipher list is unusable, or all versions are disabled.
     pub fn new(tls: &ClientTls, system: Option<&Arc<Roots>>) -> Result<Self, TlsError> {
         let versions = protocol_versions(tls.versions)?;
         let provider =
@@ -97,17 +100,19 @@ impl Connector {
             }
             None => builder.with_no_client_auth(),
         };
-        // A resumed session is not verified again: see `sessions`.
+        // A resumed session is not verified again, so resumption is enabled only per handshake,
+        // through the session cache.
         base.resumption = Resumption::disabled();
         let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
         Ok(Self { base, roots, number, sessions: Arc::default() })
     }
 
-    /// Makes a full handshake with `host`, the name of the host or address that was connected to, or
-    /// that under which its TLSA records are. The deadline is the caller's.
+    /// Performs a full handshake. `host` is the name or address that was connected to, or the TLSA
+    /// base domain. The caller must enforce a timeout.
     ///
     /// # Errors
-    /// After one the connection must not be used again.
+    ///
+    /// Fails if the handshake does. The connection must not be used afterwards.
     pub async fn connect<S>(
         &self,
         stream: S,
@@ -120,13 +125,15 @@ impl Connector {
         self.handshake(host, None, check)?.run(stream).await
     }
 
-    /// Prepares a handshake with `host`, as [`Self::connect`] makes it. Where sessions with the
-    /// server at `kept` are kept, it is offered that of an earlier connection that had to prove the
-    /// same, if there is one. What TLSA records prove is proved each time, since they may be others
-    /// now.
+    /// Prepares a handshake with `host`, like the one that [`Self::connect`] performs. If
+    /// `cache_address` is given, sessions with that server are cached, and one that passed the same
+    /// checks is offered for resumption. DANE connections are never resumed, because the TLSA
+    /// records may have changed.
     ///
     /// # Errors
-    /// When nobody can be asked for under that name, or proved to be who they are.
+    ///
+    /// Fails if `host` is not a valid server name, or if PKIX verification is required and no CAs
+    /// are available.
     pub fn handshake(
         &self,
         host: &str,
@@ -163,7 +170,7 @@ impl Connector {
         })
     }
 
-    /// A verifier for one connection, and for those that resume its session.
+    /// Creates the verifier for one connection and for those that later resume its session.
     fn verifier(&self, check: &Check) -> Result<Verifier, HandshakeError> {
         if self.roots.is_none() && matches!(check, Check::Pkix) {
             return Err(HandshakeError::NoAuthorities);
@@ -177,7 +184,7 @@ impl Connector {
     }
 }
 
-/// The name to ask for and to verify. Address literals send no name (RFC 6066 3).
+/// The name to send in SNI and to verify. No SNI is sent for address literals (RFC 6066 3).
 fn server_name(host: &str) -> Result<ServerName<'static>, HandshakeError> {
     let invalid = || HandshakeError::InvalidName(host.to_owned());
     let bare = host.trim_start_matches('[').trim_end_matches(']');
@@ -193,10 +200,11 @@ fn server_name(host: &str) -> Result<ServerName<'static>, HandshakeError> {
     ServerName::try_from(ascii).map_err(|_| invalid())
 }
 
-/// Distinct settings that [`Connectors`] remembers.
+/// Maximum number of distinct settings that [`Connectors`] caches.
 const CONNECTORS_MAX: usize = 256;
 
-/// Connectors by settings. One per node; cleared by a reload, so that files are read again.
+/// A per-node cache of connectors, keyed by their settings. A reload clears it, so that the files
+/// are read again.
 #[derive(Debug, Default)]
 pub struct Connectors {
     known: Mutex<HashMap<ClientTls, Arc<Connector>>>,
@@ -205,10 +213,11 @@ pub struct Connectors {
 }
 
 impl Connectors {
-    /// The connector for these settings; reads files the first time.
+    /// Returns the connector for these settings, reading its files on first use.
     ///
     /// # Errors
-    /// Those of [`Connector::new`]; they are not remembered.
+    ///
+    /// Fails like [`Connector::new`]. Errors are not cached.
     pub fn get(&self, tls: &ClientTls) -> Result<Arc<Connector>, TlsError> {
         if let Some(connector) = self.known.lock().get(tls) {
             return Ok(Arc::clone(connector));
@@ -225,7 +234,7 @@ impl Connectors {
         Ok(connector)
     }
 
-    /// What the system trusts, read the first time that it is wanted.
+    /// The system's trusted CAs, loaded on first use.
     fn system(&self) -> Option<Arc<Roots>> {
         let mut system = self.system.lock();
         if system.is_none() {
@@ -234,7 +243,7 @@ impl Connectors {
         system.clone()
     }
 
-    /// Forgets all: the configuration was loaded again.
+    /// Clears the cached connectors, CAs and sessions after a configuration reload.
     pub fn clear(&self) {
         self.known.lock().clear();
         *self.system.lock() = None;

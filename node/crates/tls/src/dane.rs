@@ -1,9 +1,9 @@
-//! TLSA records against certificates (RFC 6698, RFC 7671, RFC 7672). Pure.
+//! DANE: matching of TLSA records against certificates (RFC 6698, RFC 7671, RFC 7672). No I/O.
 //!
-//! Usages 2 and 3 count, with both selectors and all three matching types; the PKIX usages 0 and 1
-//! are unusable for SMTP (RFC 7672 3.1.3). Two things differ from OpenSSL, on purpose: host names
-//! are looked for in subjectAltName only, and a bare key of usage 2 (`2 1 0`) is an authority even
-//! when the server does not send its certificate.
+//! Usages 2 and 3 are supported, with both selectors and all three matching types. The PKIX usages
+//! 0 and 1 are unusable for SMTP (RFC 7672 3.1.3). There are two deliberate differences from
+//! OpenSSL: host names are matched only against subjectAltName, and a bare key with usage 2 (`2 1
+//! 0`) is a trust anchor even if the server does not send its certificate.
 
 pub mod lookup;
 
@@ -26,7 +26,7 @@ const FULL: u8 = 0;
 const SHA_256: u8 = 1;
 const SHA_512: u8 = 2;
 
-/// Can anything be verified by this record? Of a kind that is known, with data of the right size.
+/// Whether a record is usable: its parameters are supported and its data is well-formed.
 #[must_use]
 pub fn is_usable(record: &Tlsa) -> bool {
     let kind = matches!(record.usage, DANE_TA | DANE_EE) && matches!(record.selector, WHOLE | KEY);
@@ -39,7 +39,8 @@ pub fn is_usable(record: &Tlsa) -> bool {
     kind && data
 }
 
-/// Is the data of a full match what its selector says?
+/// Whether the data of a full-match record is the certificate or public key that its selector
+/// announces.
 fn is_whole(record: &Tlsa) -> bool {
     match record.selector {
         WHOLE => summary::parse(&CertificateDer::from(record.data.as_slice())).is_some(),
@@ -47,8 +48,9 @@ fn is_whole(record: &Tlsa) -> bool {
     }
 }
 
-/// The records to verify by: usable ones, and of the digests of one usage and selector the
-/// strongest only, so that a broken one cannot stand in for it (RFC 7671 9).
+/// Selects the records to verify against. Of the usable digest records for each usage and selector,
+/// only those with the strongest digest are kept, so that a broken digest cannot be exploited (RFC
+/// 7671 9).
 #[must_use]
 pub fn select(records: &[Tlsa]) -> Vec<Tlsa> {
     let usable: Vec<&Tlsa> = records.iter().filter(|record| is_usable(record)).collect();
@@ -62,7 +64,7 @@ pub fn select(records: &[Tlsa]) -> Vec<Tlsa> {
     usable.iter().filter(|record| !outdone(record)).map(|record| (*record).clone()).collect()
 }
 
-/// Does the record name this certificate?
+/// Whether the record matches this certificate.
 #[must_use]
 pub fn names(record: &Tlsa, der: &CertificateDer<'_>) -> bool {
     let Some(parsed) = summary::parse(der) else { return false };
@@ -79,7 +81,7 @@ pub fn names(record: &Tlsa, der: &CertificateDer<'_>) -> bool {
     }
 }
 
-/// What a server's certificate has to match.
+/// The TLSA records and names that a server's certificate must match.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
     records: Vec<Tlsa>,
@@ -87,25 +89,26 @@ pub struct Check {
 }
 
 impl Check {
-    /// By these records; an authority's (usage 2) also wants one of `names` in the certificate.
-    /// None when no record can be used.
+    /// Creates a check from TLSA records. Records with usage 2 (DANE-TA) also require one of
+    /// `names` in the certificate. Returns `None` if no record is usable.
     #[must_use]
     pub fn new(records: &[Tlsa], names: Vec<String>) -> Option<Self> {
         let records = select(records);
         (!records.is_empty()).then_some(Self { records, names })
     }
 
-    /// The records that count.
+    /// The records selected for verification.
     #[must_use]
     pub fn records(&self) -> &[Tlsa] {
         &self.records
     }
 
-    /// Does a server that presented this chain match? Gives the record that it matches by. The
-    /// signature of the handshake is the caller's to check.
+    /// Verifies a server's chain and returns the record that it matches. The caller must check the
+    /// handshake signature.
     ///
     /// # Errors
-    /// Why no record matches.
+    ///
+    /// Fails with the reason if no record matches.
     pub fn verify(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -114,7 +117,7 @@ impl Check {
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Result<&Tlsa, Fault> {
         let own = self.records.iter().filter(|record| record.usage == DANE_EE);
-        // Neither names nor dates count (RFC 7672 3.1.1).
+        // DANE-EE ignores names and validity dates (RFC 7672 3.1.1).
         if let Some(record) = own.into_iter().find(|record| names(record, end_entity)) {
             return Ok(record);
         }
@@ -161,8 +164,9 @@ impl Check {
     }
 }
 
-/// The authorities that a record of usage 2 names: certificates that the server sent above its own,
-/// one carried whole, or the issuer of the last one when the record is a bare key.
+/// The trust anchors that a usage 2 record designates: matching certificates that the server sent
+/// after its own, a full certificate in the record, or a bare key as the issuer of the topmost
+/// certificate.
 fn anchors(
     record: &Tlsa,
     end_entity: &CertificateDer<'_>,
@@ -180,8 +184,8 @@ fn anchors(
     }
     if sent.is_empty() && record.matching == FULL {
         match record.selector {
-            // The server's own certificate is no authority over itself; but its key is one over
-            // what it has signed, be that this certificate.
+            // The server's own certificate cannot be its own trust anchor. Its key can, but only if
+            // the certificate is self-signed.
             WHOLE if names(record, end_entity) => {}
             KEY if names(record, end_entity) && !summary::issued(end_entity, end_entity) => {}
             WHOLE => add(&mut store, &carried, now)?,
@@ -191,8 +195,9 @@ fn anchors(
     if store.is_empty() { Err(fault) } else { Ok(store.roots) }
 }
 
-/// A root counts within its dates, and an authority below it at any time, as for OpenSSL; the
-/// library does not look at them. One that cannot be read is none, but another may be.
+/// Adds a trust anchor. As in OpenSSL, a root must be within its validity period, while an
+/// intermediate need not be; rustls checks neither. An unparsable certificate is skipped, since
+/// another may still match.
 fn add(store: &mut RootCertStore, der: &CertificateDer<'_>, now: UnixTime) -> Result<(), Fault> {
     if summary::issued(der, der) && !summary::is_in_date(der, now) {
         return Err(Fault::Expired);
@@ -201,7 +206,8 @@ fn add(store: &mut RootCertStore, der: &CertificateDer<'_>, now: UnixTime) -> Re
     Ok(())
 }
 
-/// The key as the issuer of the topmost certificate of the chain.
+/// Builds a trust anchor that treats the record's key as the issuer of the topmost certificate of
+/// the chain.
 fn bare_key(
     record: &Tlsa,
     end_entity: &CertificateDer<'_>,

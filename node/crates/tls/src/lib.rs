@@ -1,8 +1,10 @@
-//! TLS of both directions over rustls: keys, cipher names, verifiers, acceptor and connector.
+//! Inbound and outbound TLS on top of rustls: keys, cipher names, certificate verifiers, the
+//! acceptor and the connector.
 //!
-//! Owns everything between a directive that names a file or a cipher and a finished handshake.
-//! Refuses to widen what the configuration narrowed: a cipher string that selects nothing, a file
-//! that cannot be read or a version list that is empty is an error, never a default.
+//! This module covers everything from a directive that names a file or a cipher to a completed
+//! handshake. It never falls back to weaker settings than were configured: a cipher string that
+//! selects nothing, an unreadable file or an empty version list is an error, not a reason to use a
+//! default.
 
 pub mod acceptor;
 pub mod cert;
@@ -26,7 +28,7 @@ use self::cert::roots;
 use self::suite::cipher;
 pub use self::suite::error_text::phrase;
 
-/// Why TLS settings cannot be used. Every text names the file or the directive's value.
+/// An error in the TLS settings. Every message names the file or the directive's value.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file cannot be read.
@@ -34,7 +36,7 @@ pub enum TlsError {
     Read {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// A certificate file holds no usable certificate and key.
@@ -42,43 +44,43 @@ pub enum TlsError {
     Key {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The problem with the certificate or key.
         fault: KeyFault,
     },
-    /// Clients that verify could not verify a certificate file.
+    /// A certificate chain that no client could verify.
     #[error("{}: {flaw}", path.display())]
     Chain {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The problem with the chain.
         flaw: Flaw,
     },
-    /// A file of revocation lists cannot be used.
+    /// A CRL file cannot be used.
     #[error("{}: {fault}", path.display())]
     Revocations {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The problem with the CRLs.
         fault: CrlFault,
     },
-    /// A file of authorities holds none.
+    /// A CA file contains no usable certificate.
     #[error("{}: {fault}", path.display())]
     Roots {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The problem with the CA file.
         fault: roots::RootsFault,
     },
-    /// A list of ciphers selects nothing or cannot be read.
+    /// A cipher list selects nothing or has a syntax error.
     #[error(transparent)]
     Cipher(#[from] cipher::CipherError),
-    /// Every version of TLS is switched off.
+    /// All TLS versions are disabled.
     #[error("no version of TLS is allowed: TLS 1.2 and TLS 1.3 are both switched off")]
     NoVersions,
-    /// Something is wanted of client certificates, and there is nothing to verify them against.
-    #[error("{0} a file of authorities (tls-ca-file or smtp-server-tls-ca-file)")]
+    /// A client certificate setting needs a CA file, but none is configured.
+    #[error("{0} a CA file (tls-ca-file or smtp-server-tls-ca-file)")]
     NoClientRoots(&'static str),
-    /// rustls refused the combination.
+    /// rustls rejected the combination of settings.
     #[error("TLS cannot be set up: {0}")]
     Setup(String),
 }
@@ -89,7 +91,7 @@ impl From<rustls::Error> for TlsError {
     }
 }
 
-/// Certificate and authority files beyond this size are refused.
+/// Maximum size of a certificate or CA file.
 const FILE_MAX_BYTES: u64 = 8 << 20;
 
 /// Reads a whole file, up to [`FILE_MAX_BYTES`]. The content may be a private key.
@@ -99,9 +101,9 @@ fn read(path: &Path) -> Result<zeroize::Zeroizing<Vec<u8>>, TlsError> {
     let file = std::fs::File::open(path).map_err(failed)?;
     let size = file.metadata().map_err(failed)?.len();
     if size > FILE_MAX_BYTES {
-        return Err(failed(io::Error::other("file is too large for certificates")));
+        return Err(failed(io::Error::other("the file is too large for a certificate file")));
     }
-    // The whole capacity at once, so that no copy of a key is left behind by growing.
+    // Allocate the full capacity up front, so that reallocation leaves no copy of a key in memory.
     let capacity = usize::try_from(size).unwrap_or_default() + 1;
     let mut content = zeroize::Zeroizing::new(Vec::with_capacity(capacity));
     file.take(FILE_MAX_BYTES).read_to_end(&mut content).map_err(failed)?;

@@ -1,8 +1,9 @@
-//! MTA-STS policies (RFC 8461): what a domain says of its own servers, read and matched. Pure.
+//! Parsing and matching of MTA-STS policies (RFC 8461), in which a domain lists its MX hosts and
+//! requires TLS for them. No I/O.
 //!
-//! A policy comes in two parts: a TXT record that names its version ([`record`]), and a text that
-//! is fetched over HTTPS ([`Policy::parse`]). How both are fetched and where policies are kept is
-//! behind [`StsPolicies`]; a delivery only asks.
+//! A policy has two parts: a TXT record that announces its id ([`record`]), and a policy file that
+//! is fetched over HTTPS ([`Policy::parse`]). Fetching and caching are behind the [`StsPolicies`]
+//! trait, which delivery queries.
 
 pub mod record;
 
@@ -14,25 +15,25 @@ use futures_util::future::BoxFuture;
 
 use crate::tlsrpt_event::ResultType;
 
-/// A policy's text beyond this size is refused, in bytes.
+/// Maximum size of a policy file in bytes.
 pub const POLICY_MAX_BYTES: usize = 64 << 10;
-/// Patterns of one policy; a policy with more is refused.
+/// Maximum number of `mx` patterns. A policy with more is rejected.
 const PATTERNS_MAX: usize = 200;
-/// A policy is believed no longer than about a year, whatever it says (RFC 8461 3.2).
+/// The upper limit of `max_age`, about one year (RFC 8461 3.2).
 const MAX_AGE_MAX: Duration = Duration::from_secs(31_557_600);
 
-/// What a sender is to do when a server does not fit the policy.
+/// What a sender must do if a server does not meet the policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mode {
-    /// The domain has no policy, or takes back the one that it had.
+    /// The domain has no policy, or is withdrawing its policy.
     None,
-    /// Deliver all the same, and report it.
+    /// Deliver anyway, and report the failure.
     Testing,
-    /// Do not deliver there.
+    /// Do not deliver to that server.
     Enforce,
 }
 
-/// The word that the policy and reports use.
+/// Formats the mode as in policies and reports.
 impl fmt::Display for Mode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -43,16 +44,17 @@ impl fmt::Display for Mode {
     }
 }
 
-/// A server's name, or `*.` and a domain: exactly one label more.
+/// An `mx` pattern: a host name, or `*.` and a domain, where the wildcard matches exactly one
+/// label.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Pattern {
     wildcard: bool,
-    /// Lower case, A-labels, without the final dot.
+    /// The domain in lower case with A-labels, without the final dot.
     domain: String,
 }
 
 impl Pattern {
-    /// Reads a pattern; none when it is no domain name.
+    /// Parses a pattern. Returns `None` if it is not a valid domain name.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (wildcard, domain) = match text.strip_prefix("*.") {
@@ -62,7 +64,7 @@ impl Pattern {
         Some(Self { wildcard, domain: host_name(domain)? })
     }
 
-    /// Does it cover this host?
+    /// Whether the pattern matches this host.
     #[must_use]
     pub fn matches(&self, host: &str) -> bool {
         host_name(host).is_some_and(|host| self.covers(&host))
@@ -82,7 +84,8 @@ impl fmt::Display for Pattern {
     }
 }
 
-/// A name in lower case with A-labels and without the final dot; none when it cannot be one.
+/// Normalises a host name to lower case with A-labels and no final dot. Returns `None` if it is
+/// invalid.
 fn host_name(text: &str) -> Option<String> {
     let text = text.strip_suffix('.').unwrap_or(text);
     let ascii = if text.is_ascii() {
@@ -97,46 +100,47 @@ fn host_name(text: &str) -> Option<String> {
     (ascii.len() <= 253 && ascii.split('.').all(label)).then_some(ascii)
 }
 
-/// What a domain says of its servers.
+/// A domain's MTA-STS policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// The version that the TXT record named; empty while it is not known.
+    /// The policy id from the TXT record, or empty if it is not known yet.
     pub id: String,
-    /// What to do with servers that do not fit.
+    /// How to treat servers that do not meet the policy.
     pub mode: Mode,
-    /// How long it may be believed without being fetched again.
+    /// How long the policy may be cached.
     pub max_age: Duration,
-    /// The domain's servers. Empty only with [`Mode::None`].
+    /// The patterns for the domain's MX hosts. Empty only with [`Mode::None`].
     pub mx: Vec<Pattern>,
 }
 
-/// Why a text is no policy.
+/// An error from parsing a policy file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyFault {
-    /// It is too long to be one.
+    /// The file exceeds the size limit.
     #[error("the policy is longer than {POLICY_MAX_BYTES} bytes")]
     TooLong,
-    /// A line is no `name: value`.
+    /// A line does not have the form `name: value`.
     #[error("line {0} of the policy is not \"name: value\"")]
     Line(usize),
-    /// The version is missing or another one.
+    /// The version is missing or unsupported.
     #[error("the policy does not say \"version: STSv1\"")]
     Version,
     /// The mode is missing or unknown.
     #[error("the policy's mode is not one of none, testing, enforce")]
     Mode,
-    /// The age is missing or no number.
+    /// `max_age` is missing or not a number.
     #[error("the policy's max_age is not a number of seconds")]
     MaxAge,
-    /// A pattern is no domain name.
+    /// An `mx` pattern is not a valid domain name.
     #[error("the policy's mx {0:?} is not a host name")]
     Mx(String),
-    /// It names no servers, or too many.
+    /// The policy has no `mx` patterns, or too many.
     #[error("the policy names {0} servers; 1 to {PATTERNS_MAX} are expected")]
     Count(usize),
 }
 
-/// The first value of each field; later ones do not count (RFC 8461 3.2).
+/// The raw fields of a policy. Except for `mx`, only the first value of a field counts (RFC 8461
+/// 3.2).
 #[derive(Default)]
 struct Fields<'a> {
     version: Option<&'a str>,
@@ -169,7 +173,7 @@ impl<'a> Fields<'a> {
             "mode" => _ = self.mode.get_or_insert(value),
             "max_age" => _ = self.max_age.get_or_insert(value),
             "mx" => self.mx.push(value),
-            // Fields of later revisions are not for us.
+            // Ignore unknown fields, which later revisions may define.
             _ => {}
         }
     }
@@ -183,10 +187,11 @@ fn is_field_name(name: &str) -> bool {
 }
 
 impl Policy {
-    /// Reads a policy's text. Its `id` is left empty: the text does not hold it.
+    /// Parses a policy file. The `id` is left empty, because the file does not contain it.
     ///
     /// # Errors
-    /// When the text is no policy: a sender must act as if it could not be fetched.
+    ///
+    /// Fails if the policy is invalid. The sender must then act as if it could not be fetched.
     pub fn parse(text: &str) -> Result<Self, PolicyFault> {
         if text.len() > POLICY_MAX_BYTES {
             return Err(PolicyFault::TooLong);
@@ -213,26 +218,26 @@ impl Policy {
         Ok(Self { id: String::new(), mode, max_age, mx })
     }
 
-    /// The same with the version that the TXT record named.
+    /// Sets the policy id from the TXT record.
     #[must_use]
     pub fn with_id(self, id: &str) -> Self {
         Self { id: id.to_owned(), ..self }
     }
 
-    /// Is this host one of the domain's servers?
+    /// Whether the policy lists this host.
     #[must_use]
     pub fn matches(&self, host: &str) -> bool {
         self.covering(host).is_some()
     }
 
-    /// The first pattern that covers this host.
+    /// The first pattern that matches this host.
     #[must_use]
     pub fn covering(&self, host: &str) -> Option<&Pattern> {
         let host = host_name(host)?;
         self.mx.iter().find(|pattern| pattern.covers(&host))
     }
 
-    /// The policy as the lines of its text, in a fixed order.
+    /// Formats the policy as the lines of a policy file, in a fixed order.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let head = [
@@ -244,34 +249,34 @@ impl Policy {
     }
 }
 
-/// One to ten digits, at most [`MAX_AGE_MAX`].
+/// Parses a `max_age` of one to ten digits, capped at [`MAX_AGE_MAX`].
 fn seconds(text: &str) -> Option<Duration> {
     let digits = (1..=10).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_digit());
     let seconds = if digits { text.parse().ok()? } else { return None };
     Some(Duration::from_secs(seconds).min(MAX_AGE_MAX))
 }
 
-/// What is known of a domain's policy.
+/// The result of looking up a domain's MTA-STS policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StsAnswer {
-    /// The domain publishes none.
+    /// The domain publishes no policy.
     None,
-    /// This one holds. Its mode may be [`Mode::None`].
+    /// The policy in effect. Its mode may be [`Mode::None`].
     Policy(Arc<Policy>),
-    /// The domain says that it has one, but it could not be fetched and none is known from
-    /// before: mail goes as if there were none, and the failure is reported.
+    /// The domain announces a policy, but it could not be fetched and none is cached. Mail is sent
+    /// as if there were no policy, and the failure is reported.
     FetchFailed {
-        /// For reports.
+        /// The result type for TLS reports.
         result: ResultType,
-        /// For logs and reports, a phrase without a full stop.
+        /// A description for logs and reports, without a full stop.
         detail: String,
     },
 }
 
-/// Where policies are asked for.
+/// A source of MTA-STS policies.
 pub trait StsPolicies: Send + Sync + 'static {
-    /// The policy of a recipient's domain (lower case, A-labels). Fetches it when it is not
-    /// known or too old, which takes a minute at most; one that is known is given at once.
+    /// Looks up the policy of a recipient domain (lower case, A-labels). A cached policy is
+    /// returned immediately. A missing or expired one is fetched, which takes at most a minute.
     fn policy_for<'a>(&'a self, domain: &'a str) -> BoxFuture<'a, StsAnswer>;
 }
 

@@ -1,12 +1,13 @@
-//! What to do about encryption: one pure function over everything that bears on it.
+//! The outbound TLS policy decision, as one pure function of all its inputs.
 //!
-//! The order is DANE, MTA-STS, the configured level (RFC 8461 2, RFC 7672 2.2). Opportunistic TLS
-//! (`use-starttls yes`, `require-starttls no`) ends in clear rather than not at all, on a new
-//! connection once bytes of a handshake were sent: a connection whose handshake failed is never
-//! spoken on again. Where DANE records can be used, an MTA-STS policy is enforced, TLS is required
-//! or the sender asked for it (RFC 8689), nothing ever ends in clear.
+//! The order of precedence is DANE, MTA-STS, then the configured level (RFC 8461 2, RFC 7672 2.2).
+//! Opportunistic TLS (`use-starttls yes`, `require-starttls no`) falls back to plaintext rather
+//! than failing. Once handshake bytes have been sent, the fallback uses a new connection: a
+//! connection whose handshake failed is never reused. There is no fallback if there are usable DANE
+//! records, an MTA-STS policy is enforced, TLS is required by the configuration, or the sender
+//! requested it (RFC 8689).
 //!
-//! `docs/tls-decisions.md` is this function as a table.
+//! `docs/tls-decisions.md` shows this function as a table.
 
 mod event;
 mod labels;
@@ -22,18 +23,19 @@ pub use self::labels::{Applied, Clear};
 pub use self::reuse::{Proof, Protection, Unfit};
 use crate::tlsrpt_event::ResultType;
 
-/// How much protection a domain's settings ask for.
+/// The TLS security level that a domain's settings specify.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Level {
     /// `use-starttls no`.
     None,
-    /// Opportunistic, any certificate.
+    /// Opportunistic TLS, accepting any certificate.
     May,
-    /// Opportunistic, and the certificate must verify (`smtp-tls-ca-file`); else in clear.
+    /// Opportunistic TLS with certificate verification (`smtp-tls-ca-file`). Falls back to
+    /// plaintext if verification fails.
     MayVerify,
-    /// `require-starttls yes`, any certificate.
+    /// `require-starttls yes`, accepting any certificate.
     Encrypt,
-    /// `require-starttls yes`, and the certificate must verify.
+    /// `require-starttls yes` with certificate verification.
     Verify,
 }
 
@@ -48,7 +50,8 @@ impl Level {
         }
     }
 
-    /// The level of a queue's settings. `require-starttls` counts only with `use-starttls`.
+    /// The level for a queue's settings. `require-starttls` has an effect only together with
+    /// `use-starttls`.
     #[must_use]
     pub const fn of(settings: &DomainSettings) -> Self {
         let ca_file = settings.tls.ca_file.is_some();
@@ -56,62 +59,63 @@ impl Level {
     }
 }
 
-/// What DNSSEC says of a host's TLSA records (RFC 7672 2.2).
+/// The result of the DNSSEC lookup of a host's TLSA records (RFC 7672 2.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Dane {
-    /// Nobody asked: `use-dane no`, or an address instead of a name.
+    /// No lookup was made, because of `use-dane no` or because the host is an IP address.
     NotAsked,
-    /// There are none, or the zone of the exchanger or of its addresses is not signed.
+    /// There are no TLSA records, or the MX or address records are not signed.
     Absent,
-    /// There are some, and none can be used.
+    /// There are TLSA records, but none is usable.
     Unusable,
-    /// There are some to verify by.
+    /// There are usable TLSA records.
     Usable,
-    /// The answer does not validate, or there is none: somebody may be in the middle.
+    /// An answer failed validation or is missing, which may indicate a man-in-the-middle attack.
     Bogus,
 }
 
-/// What MTA-STS says of a host (RFC 8461 4).
+/// The MTA-STS status of a host (RFC 8461 4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Sts {
-    /// The domain has no policy, or nobody asked.
+    /// The domain has no policy, or no lookup was made.
     None,
-    /// It has one that could not be fetched, and none is known from before.
+    /// The domain announces a policy, but it could not be fetched and none is cached.
     Failed(ResultType),
     /// `mode: testing`.
     Testing {
-        /// The policy names the host.
+        /// Whether the policy lists the host.
         names: bool,
     },
     /// `mode: enforce`.
     Enforce {
-        /// The policy names the host.
+        /// Whether the policy lists the host.
         names: bool,
     },
 }
 
-/// Everything that is known before a word about encryption is said.
+/// All inputs of the policy decision that are known before TLS negotiation starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Situation {
     /// The configured level.
     pub level: Level,
-    /// `auth-username` is set and `use-unencrypted-plain-auth` is not: falling back to clear would
-    /// expose credentials or fail to log in.
+    /// Whether `auth-username` is set and `use-unencrypted-plain-auth` is not. A fallback to
+    /// plaintext would then expose the credentials or fail to authenticate.
     pub guards_credentials: bool,
-    /// DANE.
+    /// The host's DANE status.
     pub dane: Dane,
-    /// MTA-STS.
+    /// The host's MTA-STS status.
     pub sts: Sts,
-    /// What the sender of the message asked for.
+    /// The TLS requirement of the message's sender (RFC 8689).
     pub require: RequireTls,
-    /// The host's name is beyond doubt: configured, the domain's own, named by a signed MX record
-    /// or by the domain's policy.
+    /// Whether the host name cannot have been forged: it is configured, is the domain itself, or
+    /// comes from a signed MX record or the domain's MTA-STS policy.
     pub sound_route: bool,
-    /// How soon opportunistic encryption gives up.
+    /// When opportunistic TLS falls back to plaintext.
     pub fallback: TlsFallback,
-    /// The queue has waited for its first back-off since it could last be sent.
+    /// Whether the queue has waited out its first back-off interval since its last successful
+    /// delivery.
     pub waited: bool,
-    /// The host is remembered as one whose handshakes fail.
+    /// Whether the host is known to fail TLS handshakes.
     pub broken: bool,
 }
 
@@ -122,18 +126,19 @@ enum Tls {
     Needed,
 }
 
-/// What follows from a situation.
+/// The effective TLS requirements for a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Rule {
-    /// By which policy.
+    /// The policy that determined the requirements.
     pub applied: Applied,
-    /// What the certificate has to prove.
+    /// The required certificate verification.
     pub demand: Demand,
     tls: Tls,
 }
 
 impl Situation {
-    /// What the settings alone say: nothing else is known, and nothing is remembered.
+    /// Creates the inputs from the settings alone, without DNS results or any knowledge of the
+    /// host.
     #[must_use]
     pub fn of(settings: &DomainSettings) -> Self {
         Self {
@@ -149,8 +154,8 @@ impl Situation {
         }
     }
 
-    /// Do policies of the recipient's domain matter? `TLS-Required: no` sets them aside, and so
-    /// does `use-starttls no`, unless the sender asked for more.
+    /// Whether the recipient domain's DANE and MTA-STS policies apply. `TLS-Required: no` overrides
+    /// them, and so does `use-starttls no` unless the sender requested REQUIRETLS.
     #[must_use]
     pub const fn heeds_domain(&self) -> bool {
         match self.require {
@@ -160,7 +165,7 @@ impl Situation {
         }
     }
 
-    /// By which policy, and what it demands.
+    /// Determines which policy applies and what it requires.
     #[must_use]
     pub const fn rule(&self) -> Rule {
         let heeds = self.heeds_domain();
@@ -180,7 +185,8 @@ impl Situation {
             (_, Sts::Enforce { .. }) => {
                 Rule { applied: Applied::Sts, demand: Demand::Pkix, tls: Tls::Needed }
             }
-            // Encrypted without proof (RFC 7672 2.2); a level that demands proof stays.
+            // Require encryption without authentication (RFC 7672 2.2), unless the configured level
+            // requires verification.
             (Dane::Unusable, _) => {
                 let strict = matches!(self.level, Level::Verify);
                 let demand = if strict { Demand::Pkix } else { Demand::Nothing };
@@ -202,9 +208,9 @@ impl Situation {
         }
     }
 
-    /// The policy as a row names it, for a message with this wish that goes over a session which
-    /// was opened in this situation. One that was opened for `TLS-Required: no` goes past a policy
-    /// that held up others, and does not ask for it again.
+    /// The policy to record in the accounting row of a message with this TLS requirement, sent over
+    /// a session that was opened with these inputs. A session opened for `TLS-Required: no`
+    /// bypasses a policy that blocked other messages, and does not look it up again.
     #[must_use]
     pub const fn applied_to(&self, message: RequireTls) -> Applied {
         match self.require {
@@ -213,22 +219,23 @@ impl Situation {
         }
     }
 
-    /// The same for a message with `TLS-Required: no`.
+    /// Returns these inputs as they apply to a message with `TLS-Required: no`.
     #[must_use]
     pub const fn set_aside(&self) -> Self {
         Self { require: RequireTls::NotRequired, ..*self }
     }
 
-    /// Does `TLS-Required: no` make a difference?
+    /// Whether the domain has a policy for `TLS-Required: no` to override.
     const fn is_set_aside(&self) -> bool {
         let dane = matches!(self.dane, Dane::Unusable | Dane::Usable | Dane::Bogus);
         dane || matches!(self.sts, Sts::Enforce { .. } | Sts::Testing { .. })
     }
 
-    /// May the host be connected to at all?
+    /// Checks whether the policy allows connecting to the host at all.
     ///
     /// # Errors
-    /// The decision to leave it alone.
+    ///
+    /// Returns the decision to skip the host.
     pub const fn admits(&self) -> Result<Rule, Decision> {
         let rule = self.rule();
         let heeds = self.heeds_domain();
@@ -250,7 +257,7 @@ impl Situation {
         Ok(rule)
     }
 
-    /// What to do after `event`.
+    /// Decides what to do after `event`.
     #[must_use]
     pub const fn decide(&self, event: Event) -> Decision {
         let rule = match self.admits() {
@@ -280,7 +287,8 @@ impl Situation {
     const fn offered(&self, rule: Rule) -> Decision {
         match rule.tls {
             Tls::Off => Decision { step: Step::ClearHere(Clear::Off), told: Told::Nothing },
-            // A remembered host is spared another failing handshake only where clear will do.
+            // Skip the handshake with a host that is known to fail it, but only if plaintext is
+            // acceptable.
             Tls::Optional if self.broken && self.falls_back(rule) => {
                 let told = Told::Failure(ResultType::ValidationFailure);
                 Decision { step: Step::ClearHere(Clear::Remembered), told: self.tell(told) }
@@ -289,8 +297,8 @@ impl Situation {
         }
     }
 
-    /// A server without STARTTLS is no failure: whether a login without TLS is possible is then
-    /// the question of its AUTH mechanisms.
+    /// Decides for a server that does not offer STARTTLS. Credentials are not considered here: the
+    /// server's AUTH mechanisms determine later whether authentication without TLS is possible.
     const fn not_offered(&self, rule: Rule) -> Decision {
         let told = self.tell(Told::Failure(ResultType::StarttlsNotSupported));
         match rule.tls {
@@ -310,14 +318,15 @@ impl Situation {
         };
         let clear = Step::ClearOnNewConnection(Clear::Unverified);
         let leave = self.required_or(wait(5, reason));
-        // Where proof is needed, that says it all.
+        // If TLS is mandatory, the verification failure needs no further explanation.
         let held = if matches!(rule.tls, Tls::Needed) { "" } else { self.held(rule) };
         self.failed(rule, clear, leave.held(held), cause.result())
     }
 
     const fn secured(&self, rule: Rule, seen: Seen) -> Decision {
         match (rule.demand, seen) {
-            // The verifier ends such a handshake itself; should it not, nothing is sent.
+            // The verifier aborts such a handshake itself. This is a safeguard that sends nothing
+            // if it did not.
             (Demand::Tlsa, Seen::Verified) => return self.unverified(rule, Cause::Tlsa),
             (Demand::Tlsa | Demand::Pkix, Seen::Unverified(cause)) => {
                 return self.unverified(rule, cause);
@@ -340,14 +349,15 @@ impl Situation {
         Decision { step: Step::GoOn, told: self.tell(told) }
     }
 
-    /// Encryption failed: in clear where that will do, else not at all.
+    /// Decides after a TLS failure: falls back to plaintext if that is allowed, and otherwise skips
+    /// the host.
     const fn failed(&self, rule: Rule, clear: Step, leave: Leave, result: ResultType) -> Decision {
         let told = self.tell(Told::Failure(result));
         let step = if self.falls_back(rule) { clear } else { Step::Leave(leave) };
         Decision { step, told }
     }
 
-    /// May a failure of TLS end in clear, and now?
+    /// Whether a TLS failure may fall back to plaintext now.
     const fn falls_back(&self, rule: Rule) -> bool {
         let now = match self.fallback {
             TlsFallback::AtOnce => true,
@@ -357,7 +367,7 @@ impl Situation {
         now && matches!(rule.tls, Tls::Optional | Tls::Off) && !self.guards_credentials
     }
 
-    /// Why a failure does not end in clear, or not yet.
+    /// The phrase that explains why a failure does not fall back to plaintext, or not yet.
     const fn held(&self, rule: Rule) -> &'static str {
         match (rule.tls, self.guards_credentials, self.fallback) {
             (Tls::Needed, _, _) => " and TLS is required",
@@ -370,7 +380,7 @@ impl Situation {
         }
     }
 
-    /// A sender who asked for TLS is told when it cannot be had (RFC 8689 4.2.1).
+    /// With REQUIRETLS, a failure bounces the message instead of deferring it (RFC 8689 4.2.1).
     const fn required_or(&self, leave: Leave) -> Leave {
         match self.require {
             RequireTls::Required => bounce(leave.reason),
@@ -378,7 +388,7 @@ impl Situation {
         }
     }
 
-    /// Where the domain's policy was set aside, nothing is told of it.
+    /// Suppresses the TLS report result if the domain's policy was overridden.
     const fn tell(&self, told: Told) -> Told {
         if self.heeds_domain() { told } else { Told::Nothing }
     }

@@ -1,4 +1,4 @@
-//! Certificates and files for the tests of this module.
+//! Test fixtures for TLS: CAs, certificates, temporary files and default settings.
 
 pub mod web_server;
 
@@ -20,10 +20,10 @@ pub const BOTH: TlsVersions = TlsVersions { v1_2: true, v1_3: true };
 pub const ONLY_1_2: TlsVersions = TlsVersions { v1_2: true, v1_3: false };
 pub const ONLY_1_3: TlsVersions = TlsVersions { v1_2: false, v1_3: true };
 
-/// An authority of the tests' own.
+/// A test CA.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// Its certificate.
+    /// The CA's certificate.
     pub pem: String,
 }
 
@@ -36,21 +36,22 @@ impl Authority {
         Self { issuer: Issuer::new(parameters, key), pem }
     }
 
-    /// An authority that this one has made.
+    /// Creates an intermediate CA issued by this one.
     pub fn under(&self, name: &str) -> Self {
         let mut parameters = named(name, &[]);
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         self.with(parameters)
     }
 
-    /// Whoever has a certificate like this and signs others with its key.
+    /// Issues a certificate with these parameters and returns an issuer that signs with its key,
+    /// whether or not it is a CA.
     pub fn with(&self, parameters: CertificateParams) -> Self {
         let key = KeyPair::generate().unwrap();
         let pem = parameters.signed_by(&key, &self.issuer).unwrap().pem();
         Self { issuer: Issuer::new(parameters, key), pem }
     }
 
-    /// The list of these serial numbers as revoked, good until `until`.
+    /// Creates a CRL that revokes these serial numbers and is valid until `until`.
     pub fn revoke(&self, serials: &[u64], until: Timestamp) -> String {
         let at = |at: Timestamp| {
             rcgen::date_time_ymd(1970, 1, 1) + std::time::Duration::from_secs(at.as_secs())
@@ -72,7 +73,7 @@ impl Authority {
         list.signed_by(&self.issuer).unwrap().pem().unwrap()
     }
 
-    /// A certificate and its key.
+    /// Issues a certificate and returns it with its key, in PEM.
     pub fn issue(&self, parameters: &CertificateParams) -> String {
         let key = KeyPair::generate().unwrap();
         let certificate = parameters.signed_by(&key, &self.issuer).unwrap();
@@ -89,13 +90,13 @@ pub fn named(common_name: &str, hosts: &[&str]) -> CertificateParams {
     parameters
 }
 
-/// A certificate that nobody issued, with its key.
+/// Creates a self-signed certificate and returns it with its key, in PEM.
 pub fn self_signed(parameters: &CertificateParams) -> String {
     let key = KeyPair::generate().unwrap();
     format!("{}{}", parameters.self_signed(&key).unwrap().pem(), key.serialize_pem())
 }
 
-/// Files that live as long as a test.
+/// A temporary directory for the files of one test.
 pub struct Files(tempfile::TempDir);
 
 impl Files {
@@ -119,7 +120,7 @@ impl Files {
         CertificateFile { path: self.write(name, content), password: None }
     }
 
-    /// Settings of a server with this certificate and nothing special.
+    /// Default server settings with this certificate.
     pub fn server(&self, certificate: &str) -> ServerTls {
         ServerTls {
             certificate: self.certificate("server.pem", certificate),
@@ -136,7 +137,7 @@ impl Files {
     }
 }
 
-/// Settings of a client with nothing special.
+/// Default client settings.
 pub fn client() -> ClientTls {
     ClientTls {
         certificate: None,
@@ -156,7 +157,8 @@ pub fn client() -> ClientTls {
 /// The server's half of a connection.
 pub type ServerHalf = tokio_rustls::server::TlsStream<tokio::io::DuplexStream>;
 
-/// Accepts on one end of a pipe; the other end is for the client.
+/// Accepts a TLS connection on one end of an in-memory pipe, and returns the other end for the
+/// client.
 pub fn accept(
     tls: &ServerTls,
     ask: bool,
@@ -164,7 +166,7 @@ pub fn accept(
     accept_with(tls, ask, &Arc::default())
 }
 
-/// The same with tickets of these secrets.
+/// Like `accept`, but with the given session ticket secrets.
 pub fn accept_with(
     tls: &ServerTls,
     ask: bool,

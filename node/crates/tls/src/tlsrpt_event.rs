@@ -1,7 +1,8 @@
-//! What deliveries tell about encryption, for TLS reports (RFC 8460). Pure values.
+//! The events that deliveries record for TLS reports (TLSRPT, RFC 8460). These are plain data
+//! types.
 //!
-//! A session notes a [`TlsEvent`] when it knows how its encryption ended, once per connection.
-//! How events are counted and reported is behind [`TlsReports`].
+//! A session records one [`TlsEvent`] per connection, once the result of TLS negotiation is known.
+//! Counting and reporting are behind the [`TlsReports`] trait.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -9,35 +10,35 @@ use std::sync::Arc;
 
 use crate::mta_sts::Policy;
 
-/// Why a session was not encrypted as its policy asked (RFC 8460 4.3).
+/// The reason why a session did not meet its TLS policy (RFC 8460 4.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ResultType {
     /// The server does not offer STARTTLS.
     StarttlsNotSupported,
-    /// The certificate is for other names.
+    /// The certificate does not cover the host name.
     CertificateHostMismatch,
     /// The certificate has expired.
     CertificateExpired,
-    /// The certificate does not chain to a trusted authority.
+    /// The certificate does not chain to a trusted CA.
     CertificateNotTrusted,
-    /// Anything else that went wrong with TLS.
+    /// Any other TLS failure.
     ValidationFailure,
-    /// TLSA records that cannot be used, or that the certificate does not match.
+    /// The TLSA records are unusable, or the certificate does not match them.
     TlsaInvalid,
-    /// DNSSEC records that do not validate.
+    /// DNSSEC validation failed.
     DnssecInvalid,
-    /// DANE was demanded, and no usable TLSA records were found.
+    /// DANE was required, but no usable TLSA records were found.
     DaneRequired,
     /// The policy cannot be fetched.
     StsPolicyFetchError,
-    /// The policy was fetched and cannot be used, or names none of the domain's servers.
+    /// The policy was fetched but is invalid, or lists none of the domain's MX hosts.
     StsPolicyInvalid,
     /// The policy's web server has no valid certificate.
     StsWebpkiInvalid,
 }
 
 impl ResultType {
-    /// The word that reports use.
+    /// The `result-type` keyword used in reports.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -62,54 +63,54 @@ impl fmt::Display for ResultType {
     }
 }
 
-/// Which policy a session was held to.
+/// The policy that applied to a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PolicyUsed {
-    /// MTA-STS; none while the domain's policy could not be fetched and none was known.
+    /// MTA-STS. The policy is `None` if it could not be fetched and none was cached.
     Sts(Option<Arc<Policy>>),
     /// DANE.
     Tlsa {
-        /// The records as a zone file has them: `3 1 1 1F85…`.
+        /// The TLSA records in zone file format: `3 1 1 1F85…`.
         records: Vec<String>,
     },
-    /// Neither.
+    /// The domain has neither an MTA-STS policy nor TLSA records.
     NoPolicyFound,
 }
 
-/// How a session's encryption ended.
+/// The result of a session's TLS negotiation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Encrypted as the policy asks; without a policy, encrypted.
+    /// The session was encrypted and met the policy, if there was one.
     Success,
-    /// Not so, whether mail was delivered or not.
+    /// The session did not meet the policy, whether or not mail was delivered.
     Failure {
-        /// Why.
+        /// The type of failure.
         result: ResultType,
-        /// What exactly, as the log says it; empty when there is nothing to add.
+        /// Details of the failure as they are logged. May be empty.
         detail: String,
     },
 }
 
-/// One session and its encryption.
+/// The TLS result of one session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsEvent {
-    /// The recipients' domain, lower case, A-labels: its owner gets the report.
+    /// The recipient domain, in lower case with A-labels. Its owner receives the report.
     pub domain: String,
-    /// The policy that it was held to.
+    /// The policy that applied to the session.
     pub policy: PolicyUsed,
-    /// The server's name; empty when none was reached.
+    /// The server's name, or empty if no server was reached.
     pub mx_host: String,
-    /// The server's address; none when none was reached.
+    /// The server's address, or `None` if no server was reached.
     pub receiving_ip: Option<IpAddr>,
-    /// Our address; none when none was bound.
+    /// The local address, or `None` if none was bound.
     pub sending_ip: Option<IpAddr>,
-    /// How it ended.
+    /// The result of TLS negotiation.
     pub outcome: Outcome,
 }
 
-/// Who counts.
+/// A collector of events for TLS reports.
 pub trait TlsReports: Send + Sync + 'static {
-    /// Counts an event. Never blocks and never fails: what finds no room is dropped and counted
-    /// as dropped.
+    /// Counts an event. This never blocks or fails: if there is no capacity, the event is dropped
+    /// and counted as dropped.
     fn note(&self, event: TlsEvent);
 }

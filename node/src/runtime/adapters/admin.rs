@@ -1,4 +1,4 @@
-//! What administration asks, answered by the owners.
+//! Adapters that implement the admin service's interfaces on top of the node's components.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use crate::runtime::components::Parts;
 use crate::runtime::config::check::{self, Shared};
 use crate::runtime::config::{reload, versions};
 
-/// The ports of a node.
+/// Builds all admin adapters for a node.
 pub(crate) fn of(parts: &Arc<Parts>) -> Ports {
     Ports {
         queue: parts.queue.clone(),
@@ -148,7 +148,7 @@ impl AccountingPort for Accounts {
     }
 }
 
-/// How posting the records of the file that is configured as `path` goes.
+/// The webhook delivery status of the accounting file that is configured as `path`.
 fn webhook(config: &Config, path: &str, posts: PostFigures) -> Option<proto::AcctWebhook> {
     let (failing_at, error) = posts.failing.unwrap_or_default();
     Some(proto::AcctWebhook {
@@ -183,7 +183,7 @@ impl RuntimePort for Runtime {
         let is_low = parts.ingress.is_low_on_memory();
         let pressure = if is_low { Pressure::LowMemory } else { parts.queue.pressure() };
         let node = parts.queue.me();
-        // Where the store is: another `spool` takes effect at the next start.
+        // Use the spool from startup: a changed `spool` takes effect only after a restart.
         let space = queue::space(&parts.started_with.server.spool).unwrap_or_default();
         let memory = parts.ingress.memory();
         let groups = parts.queue.groups().into_iter().map(|(group, term)| proto::Partition {
@@ -297,13 +297,13 @@ impl RuntimePort for Runtime {
     }
 }
 
-/// `FILE:LINE`.
+/// Formats a position as `FILE:LINE`.
 fn place(at: &config::Position) -> String {
     format!("{}:{}", at.file().display(), at.line())
 }
 
-/// What is in force for a virtual MTA itself. Keys that sign its mail may be thousands: they are for who
-/// asks about no single domain.
+/// The effective settings of a virtual MTA itself. It may have thousands of DKIM keys, so they are
+/// listed only if the request is not for a specific domain.
 fn vmta_settings(config: &Config, domain: &str, vmta: &str) -> Vec<proto::Setting> {
     let Some(vmta) = config.vmtas.get(vmta) else { return Vec::new() };
     let setting = |name: &str, value: String| proto::Setting {
@@ -345,7 +345,7 @@ fn vmta_settings(config: &Config, domain: &str, vmta: &str) -> Vec<proto::Settin
     settings
 }
 
-/// As it could stand in a configuration.
+/// Formats a rate in configuration syntax.
 fn rate(rate: Rate) -> String {
     format!("{}/{}s", rate.events, rate.period.as_secs())
 }

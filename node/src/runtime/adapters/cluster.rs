@@ -1,4 +1,4 @@
-//! What administration asks of the cluster, answered by the queue.
+//! Adapter that implements the admin service's cluster operations on top of the queue.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 use crate::runtime::cluster::bootstrap::{seen, unavailable};
 use crate::runtime::components::Parts;
 
-/// The cluster, as administration sees it.
+/// The admin service's view of the cluster.
 pub(crate) struct Port(pub(crate) Arc<Parts>);
 
 impl ClusterPort for Port {
@@ -56,8 +56,8 @@ impl ClusterPort for Port {
                     Ok(())
                 }
                 Ok(Changed::Refused) => Err(Refusal::Refused(format!(
-                    "{node} cannot be set so: it is being removed already, or nobody would be left \
-                     to take its replicas"
+                    "cannot change the state of {node}: it is already being removed, or no node \
+                     would be left to take its replicas"
                 ))),
                 Err(error) => Err(unavailable(error)),
             }
@@ -70,8 +70,8 @@ impl ClusterPort for Port {
             match self.0.queue.change(Change::raise_level(level)).await {
                 Ok(Changed::Done | Changed::Number(_)) => Ok(()),
                 Ok(Changed::Refused) => Err(Refusal::Unavailable(format!(
-                    "level {level} is reached already, or a member has gone back to a program that \
-                     is too old: ask again"
+                    "the cluster is already at level {level}, or a member was downgraded to a \
+                     version that is too old: try again"
                 ))),
                 Err(error) => Err(unavailable(error)),
             }
@@ -105,7 +105,8 @@ impl ClusterPort for Port {
                 let Some(preferred) = placed.and_then(|placed| placed.voters.first()) else {
                     continue;
                 };
-                // One that cannot take over now gets its group later, by itself.
+                // If the preferred node cannot take over now, leadership moves to it automatically
+                // later.
                 if *preferred != me && self.0.steward.hand_over(led.group, *preferred).await.is_ok()
                 {
                     moved += 1;

@@ -1,4 +1,4 @@
-//! What administration asks of delivery.
+//! Adapter that implements the admin service's delivery operations.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use tokio::sync::mpsc;
 
 use crate::runtime::components::Parts;
 
-/// What was learned of a host and is not yet handed on.
+/// Capacity of the channel that passes the results of a host probe to the client.
 const STEPS_MAX: usize = 64;
 
-/// Who administers waits no longer than this for the exchangers of a domain.
+/// How long an admin request waits for the MX lookup of a domain.
 const EXCHANGERS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Delivery, as administration sees it.
+/// The admin service's view of delivery.
 pub(crate) struct Port(pub(crate) Arc<Parts>);
 
 impl DeliveryPort for Port {
@@ -63,7 +63,7 @@ impl DeliveryPort for Port {
     }
 
     fn trace(&self, queue: QueueName) -> Result<mpsc::Receiver<(Timestamp, String)>, Refusal> {
-        let too_many = || Refusal::Unavailable("too many traces are waiting already".to_owned());
+        let too_many = || Refusal::Unavailable("too many traces are already pending".to_owned());
         self.0.delivery.trace(queue).ok_or_else(too_many)
     }
 
@@ -141,7 +141,8 @@ fn step(sight: Sight) -> proto::ResolveStep {
     proto::ResolveStep { kind: kind.into(), text }
 }
 
-/// The name of a limit is a directive, a queue and perhaps a source address.
+/// Converts a limit's state for the admin service. Its key consists of a directive, a queue and
+/// optionally a source address.
 fn limit((sight, coordinator): (LimitSight, Option<NodeId>)) -> LimitFigures {
     let mut words = sight.key.as_str().split(' ').map(str::to_owned);
     let name = words.next().unwrap_or_default();

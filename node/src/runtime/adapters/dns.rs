@@ -1,4 +1,5 @@
-//! Name resolution as administration sees it: the usual resolver, and one cache to clear for all.
+//! DNS adapter for the admin service: the default resolver, with cache clearing that extends to all
+//! DNS caches.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use convoy_dns::mx_cache::Exchangers;
 use convoy_dns::{DnsError, Mx, Resolve};
 use futures_util::future::BoxFuture;
 
-/// The usual resolver, with all behind it that remember what names stand for.
+/// The default resolver, together with the other components that cache DNS results.
 pub(crate) struct Names {
     pub(crate) usual: Arc<dyn Resolve>,
     pub(crate) validating: Arc<dyn Validate>,
@@ -19,8 +20,8 @@ pub(crate) struct Names {
 }
 
 impl Names {
-    /// As configured; and the task that looks up exchangers. To be called within the multi-thread
-    /// runtime.
+    /// Creates the configured resolvers, and returns them with the future that runs MX lookups.
+    /// Must be called within the multi-thread runtime.
     pub(crate) fn new(server: &Server) -> Result<(Self, impl Future<Output = ()> + use<>)> {
         let (servers, udp_bytes) = (&server.name_servers, server.edns_udp_bytes);
         let usual = SystemResolver::new(servers, udp_bytes);

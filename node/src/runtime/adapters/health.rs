@@ -1,4 +1,4 @@
-//! What probes ask, answered by the owners; and word to the service manager.
+//! Adapter for the health probes, and notifications to the service manager.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use tracing::warn;
 
 use crate::runtime::components::Parts;
 
-/// The node, as probes see it.
+/// The health probes' view of the node.
 struct Health(Arc<Parts>);
 
 /// Opens `health-listener`, if there is one.
@@ -23,18 +23,18 @@ pub(crate) async fn start_probes(parts: &Arc<Parts>, asked: &Arc<Ports>) -> Resu
     let Some(address) = parts.config.load().server.health_listener else { return Ok(None) };
     let (asked, health) = (Arc::clone(asked), Arc::new(Health(Arc::clone(parts))));
     let started = parts.runtime.spawn(async move { Probes::start(address, asked, health).await });
-    let probes = started.await.context("the runtime ended")?;
+    let probes = started.await.context("the async runtime has shut down")?;
     Ok(Some(probes.with_context(|| format!("health-listener {address}"))?))
 }
 
-/// Why the node takes no mail now.
+/// The reason why the node is not accepting mail, if there is one.
 pub(crate) fn refusing(parts: &Arc<Parts>, figures: &NodeFigures) -> Option<Unready> {
     let health = Health(Arc::clone(parts));
     let refusing = health::ready(figures, &health.groups(), health.leaving()).err();
     refusing.or_else(|| (!parts.ingress.is_serving()).then_some(Unready::CatchingUp))
 }
 
-/// Does this node know a leader of any partition?
+/// Whether this node knows the leader of at least one partition.
 pub(crate) fn has_leader(parts: &Arc<Parts>) -> bool {
     health::has_leader(&Health(Arc::clone(parts)).groups())
 }
@@ -48,9 +48,11 @@ impl HealthPort for Health {
             let group = figures.group;
             let is_here = figures.voters.contains(&me) || figures.learners.contains(&me);
             let leader = match term(group) {
-                // Without a quorum it can store nothing, and does not know who else leads.
+                // A leader without a quorum cannot commit anything, and does not know whether
+                // another node has taken over.
                 Some(term) => queue.may_send(group, term).then_some(me),
-                // Raft knows the last leader until there is a new one, and there may be none.
+                // Raft remembers the last leader until a new one is elected, which may never
+                // happen, so require recent contact.
                 None if is_here => {
                     figures.leader.filter(|leader| figures.hears(*leader, GroupFigures::SILENCE))
                 }
@@ -94,9 +96,10 @@ impl HealthPort for Health {
     }
 }
 
-/// Tells systemd, where it started this program with `Type=notify`; nothing elsewhere.
+/// Sends a notification to systemd if it started this process with `Type=notify`. Otherwise does
+/// nothing.
 pub(crate) fn tell(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
-        warn!("the service manager cannot be told: {error}");
+        warn!("cannot notify the service manager: {error}");
     }
 }

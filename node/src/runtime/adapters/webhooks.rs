@@ -1,4 +1,5 @@
-//! How accounting reaches web servers: what the configuration in force says of the file.
+//! Webhook adapter for accounting: posts batches of records to the endpoint that the current
+//! configuration sets for their file.
 
 use std::sync::Arc;
 
@@ -12,10 +13,10 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tracing::info;
 
-/// Most characters of an answer's text in the log.
+/// Maximum number of characters of a response body to log.
 const TEXT_SHOWN: usize = 300;
 
-/// The way to the web servers that the configuration names.
+/// Posts accounting batches to the configured webhooks.
 pub(crate) struct ToWebServers {
     pub(crate) config: Arc<ArcSwap<Config>>,
     pub(crate) posting: Posting,
@@ -34,7 +35,7 @@ impl WebServers for ToWebServers {
     fn post<'a>(&'a self, path: &'a str, batch: Batch) -> BoxFuture<'a, Result<Answer, String>> {
         async move {
             let config = self.config.load_full();
-            let to = find(&config, path).ok_or_else(|| format!("{path} is no webhook any more"))?;
+            let to = find(&config, path).ok_or_else(|| format!("{path} no longer has a webhook"))?;
             let Batch { name, key, media_type, body } = batch;
             let (began, length_bytes) = (monotonic(), body.len());
             let posted = self.posting.post(&to.endpoint, Post { media_type, key, body }).await;
@@ -42,7 +43,7 @@ impl WebServers for ToWebServers {
             let text = said(to, &reply);
             if to.log_verbose && (200..300).contains(&reply.status) {
                 let ms = began.elapsed().as_millis();
-                info!("Posted {name}, {length_bytes} bytes, in {ms} ms: {text}");
+                info!("posted {name}, {length_bytes} bytes, in {ms} ms: {text}");
             }
             Ok(Answer { status: reply.status, text, retry_after: reply.retry_after })
         }
@@ -50,7 +51,7 @@ impl WebServers for ToWebServers {
     }
 }
 
-/// The answer as a phrase; with its text where more is to be logged.
+/// Summarizes a response for the log, including its body if verbose logging is on.
 fn said(to: &Webhook, reply: &Reply) -> String {
     let text: String = reply.text.trim().chars().take(TEXT_SHOWN).collect();
     let url = &to.endpoint.url;

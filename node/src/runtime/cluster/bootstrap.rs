@@ -1,4 +1,5 @@
-//! Making a cluster, and letting nodes and operators in, as administration asks for it.
+//! Cluster bootstrap and admission: the admin operations that create a cluster, issue join tokens
+//! and operator certificates, and rotate the CA.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,20 +26,21 @@ use tracing::info;
 use crate::runtime::components::Parts;
 use crate::runtime::servers::cluster_rpc::Listening;
 
-/// How long a node that made a cluster may take to listen.
+/// How long the cluster listener may take to start after bootstrap.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How long a node may take to see what the one that leads has changed; a heartbeat is usual.
+/// How long to wait for a change that the leader has committed to be applied locally. It usually
+/// takes one heartbeat.
 const SEEN: Duration = Duration::from_secs(2);
 
-/// Waits until this node sees a change, too: whoever made it looks here next.
+/// Waits until a change is applied on this node, so that the client's next read sees its own write.
 pub(crate) async fn seen(queue: &Queue, is_there: impl Fn(&Cluster) -> bool) {
     let mut cluster = queue.cluster();
     let seeing = cluster.wait_for(|cluster| is_there(cluster));
-    // Too late means that somebody else has changed it again.
+    // A timeout means that another change has already superseded this one.
     drop(tokio::time::timeout(SEEN, seeing).await);
 }
 
-/// What a node says of itself, as far as the runtime knows it from the start.
+/// The node's description, with the fields that are known at startup.
 pub(crate) fn description(host_name: &str, address: String) -> Description {
     Description {
         address,
@@ -49,38 +51,39 @@ pub(crate) fn description(host_name: &str, address: String) -> Description {
     }
 }
 
-/// What is still to be done by whoever sets up a node of a cluster.
+/// A hint for the operator about the next step in setting up a cluster node, if there is one.
 pub(crate) fn next_step(parts: &Parts) -> Option<&'static str> {
     let config = parts.config.load();
     let is_member = parts.queue.cluster().borrow().identity.is_some();
     match (config.is_part, is_member) {
         (true, true) => {
-            Some("no mail is taken yet: `mtactl config push` gives the nodes what they share")
+            Some("not accepting mail yet: provide the shared configuration with `mtactl config \
+                 push`")
         }
         (true, false) => Some(
-            "no mail is taken yet: found a cluster with `mtactl cluster init` and `mtactl config \
-             push`, or start with --join and --token to join one",
+            "not accepting mail yet: create a cluster with `mtactl cluster init` and `mtactl \
+             config push`, or start with --join and --token to join one",
         ),
         (false, false) if config.server.cluster_listener.is_some() => Some(
-            "this node is a member of no cluster: `mtactl cluster init` makes one, --join and \
-             --token, with an empty spool, let it into one",
+            "this node is not a member of a cluster: create one with `mtactl cluster init`, or \
+             start with --join, --token and an empty spool to join one",
         ),
         (false, _) => None,
     }
 }
 
-/// The port of a node.
+/// Adapter that implements the admin service's bootstrap and admission operations.
 pub(crate) struct Port(pub(crate) Arc<Parts>);
 
 fn refused(text: impl Into<String>) -> Refusal {
     Refusal::Refused(text.into())
 }
 
-/// A change of the cluster was not recorded.
+/// Converts the failure to commit a cluster change into an admin error.
 pub(crate) fn unavailable(error: ReportError) -> Refusal {
     Refusal::Unavailable(match error {
-        ReportError::LostLeadership => "the cluster did not take it in time: no majority of its \
-             nodes answers, or another one is about to lead (mtactl cluster status)"
+        ReportError::LostLeadership => "the cluster did not commit the change in time: no majority of its nodes is \
+             reachable, or the leader is changing (see mtactl cluster status)"
             .to_owned(),
         ReportError::Stopping => "mtad is stopping".to_owned(),
         ReportError::TooLarge => "the change is too large to replicate".to_owned(),
@@ -91,7 +94,7 @@ impl Port {
     fn identity(&self) -> Result<Identity, Refusal> {
         let cluster = self.0.queue.cluster().borrow().clone();
         cluster.identity.clone().ok_or_else(|| {
-            refused("this node belongs to no cluster: `mtactl cluster init` makes one")
+            refused("this node belongs to no cluster: create one with `mtactl cluster init`")
         })
     }
 
@@ -109,8 +112,8 @@ impl Port {
         })?;
         if let Some(given) = given.filter(|given| *given != own) {
             return Err(refused(format!(
-                "the configuration says that others reach this node at {own}: write \
-                 `cluster-address {given}` into it, then `mtactl reload`"
+                "the configuration gives this node's cluster address as {own}: add \
+                 `cluster-address {given}` to it, then run `mtactl reload`"
             )));
         }
         host_port::split(&own).map_err(|error| refused(error.to_string()))?;
@@ -124,15 +127,15 @@ impl Port {
             Changed::Done | Changed::Number(_) => {}
             Changed::Refused => {
                 let known = self.identity().map_or_else(|_| String::new(), |known| known.id);
-                return Err(refused(format!("this node belongs to cluster {known} already")));
+                return Err(refused(format!("this node already belongs to cluster {known}")));
             }
         }
-        info!("cluster {} made by administrator", identity.id);
+        info!("cluster {} created by administrator", identity.id);
         self.listening().await?;
         Ok(Founded { cluster: identity.id, address })
     }
 
-    /// Waits until others can come.
+    /// Waits until the cluster listener accepts connections.
     async fn listening(&self) -> Result<(), Refusal> {
         let mut listening = self.0.listening.subscribe();
         let settled = listening.wait_for(|now| *now != Listening::Off);
@@ -145,7 +148,8 @@ impl Port {
             Ok(Err(_)) | Err(_) => "its certificate is not ready; see the log".to_owned(),
         };
         Err(Refusal::Failed(format!(
-            "the cluster is made, but nobody can reach this node: cluster-listener {why}"
+            "the cluster was created, but other nodes cannot reach this one: cluster-listener \
+             {why}"
         )))
     }
 
@@ -161,7 +165,8 @@ impl Port {
         Ok(Pass { text: token.text(), expires_at })
     }
 
-    /// Noted before they are given away, so that they can be taken back.
+    /// Issues an operator certificate. It is recorded in the cluster before it is handed out, so
+    /// that it can always be revoked.
     async fn make_pass(&self, name: String, role: Role, ttl: Duration) -> Result<Pass, Refusal> {
         let authority = self.authority()?;
         let made_at = Timestamp::now();
@@ -177,7 +182,7 @@ impl Port {
         let change = Change::add_pass(&serial, &pass);
         if self.0.queue.change(change).await.map_err(unavailable)? == Changed::Refused {
             return Err(refused(
-                "too many operators have credentials: they go away when they expire",
+                "too many operator certificates exist: they are removed when they expire",
             ));
         }
         seen(&self.0.queue, |cluster| cluster.passes.contains_key(&serial)).await;
@@ -185,7 +190,7 @@ impl Port {
         Ok(Pass { text: format!("{own}{}", authority.certificate_pem()), expires_at })
     }
 
-    /// Gives how many credentials were taken back.
+    /// Revokes operator certificates and returns their number.
     async fn take_back(&self, what: Revoke) -> Result<u64, Refusal> {
         let change = match &what {
             Revoke::Operator(name) => Change::revoke_operator(name),
@@ -216,21 +221,20 @@ impl Port {
             }
             (Succession::Begin, Some(_)) => {
                 return Err(refused(
-                    "the authority is being replaced already: see mtactl cluster authority",
+                    "a CA rotation is already in progress: see mtactl cluster authority",
                 ));
             }
             (Succession::End, Some(false)) => Change::forget_authority(),
             (Succession::End, Some(true)) => {
-                return Err(refused("the new authority is not used yet: a node does not trust it"));
+                return Err(refused("the new CA is not in use yet, because a node does not trust it"));
             }
-            (Succession::End, None) => return Err(refused("there is no former authority")),
+            (Succession::End, None) => return Err(refused("there is no previous CA")),
         };
         match self.0.queue.change(change).await.map_err(unavailable)? {
             Changed::Done | Changed::Number(_) => {}
             Changed::Refused => {
                 return Err(refused(
-                    "a node has no certificate of the new authority yet: see mtactl cluster \
-                     authority",
+                    "a node has no certificate from the new CA yet: see mtactl cluster authority",
                 ));
             }
         }
@@ -245,8 +249,8 @@ impl Port {
     fn why_no_token(&self, replaces: Option<NodeId>) -> Refusal {
         let cluster = self.0.queue.cluster().borrow().clone();
         match replaces.filter(|node| !cluster.members.contains_key(node)) {
-            Some(node) => refused(format!("{node} is no member, so nobody can take its place")),
-            None => refused("too many join tokens wait: they go away when they expire"),
+            Some(node) => refused(format!("{node} is not a member, so it cannot be replaced")),
+            None => refused("too many unused join tokens exist: they are removed when they expire"),
         }
     }
 }

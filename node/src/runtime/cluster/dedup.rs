@@ -1,4 +1,5 @@
-//! Submissions that clients may repeat at another node: told to the others, and heard from them.
+//! Cross-node deduplication of submissions. Each node announces its submissions to the others,
+//! because a client may retry at a different node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,30 +14,30 @@ use futures_util::future::join_all;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status};
 
-/// What waits to be told; more than that is lost.
+/// Capacity of the queue of pending announcements. Any excess is dropped.
 const WAITING: usize = 4096;
-/// What is told in one call.
+/// Maximum number of announcements per call.
 const AT_ONCE: usize = 256;
-/// A node that does not answer within this time does not hear of it.
+/// Timeout of a call. A node that does not respond in time misses the announcements.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// The way to the other nodes.
+/// Queues announcements for the other nodes.
 pub(crate) struct Teller(mpsc::Sender<Told>);
 
 impl Others for Teller {
     fn tell(&self, told: Told) {
-        // A node that is so busy may do without.
+        // If the queue is full, drop the announcement: deduplication across nodes is best effort.
         let _ = self.0.try_send(told);
     }
 }
 
-/// The way, and what waits on it for [`run`].
+/// Creates the announcer, and the receiver to pass to [`run`].
 pub(crate) fn teller() -> (Arc<Teller>, mpsc::Receiver<Told>) {
     let (tell, waiting) = mpsc::channel(WAITING);
     (Arc::new(Teller(tell)), waiting)
 }
 
-/// Tells the other members, until the task is aborted.
+/// Sends announcements to the other members until the task is aborted.
 pub(crate) async fn run(
     mut waiting: mpsc::Receiver<Told>,
     meta: Arc<dyn Meta>,
@@ -55,7 +56,7 @@ async fn tell(peers: &dyn Peers, node: NodeId, submissions: Vec<proto::Submissio
     let Ok(channel) = peers.channel(node) else { return };
     let mut client = RepeatsClient::new(channel);
     let told = client.tell(proto::TellRequest { submissions });
-    // Best effort: the client may come back here, or never.
+    // Best effort: the client may retry at this node, or not at all.
     let _ = tokio::time::timeout(PATIENCE, told).await;
 }
 
@@ -82,11 +83,11 @@ fn read(submission: &proto::Submission) -> Option<Told> {
     Some(Told { fingerprint, id: MessageId(id), fate })
 }
 
-/// The service that other nodes call.
+/// The gRPC service that receives announcements from other nodes.
 pub(crate) struct RepeatsService(Arc<Ingress>);
 
 impl RepeatsService {
-    /// Hands what it hears to reception.
+    /// Creates the service, which passes announcements on to ingress.
     pub(crate) fn server(ingress: Arc<Ingress>) -> RepeatsServer<Self> {
         RepeatsServer::new(Self(ingress))
     }
@@ -109,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_told_is_heard_as_it_was() {
+    fn announcements_survive_a_protobuf_round_trip() {
         for fate in [ToldFate::Stored, ToldFate::Forgotten] {
             let told = Told { fingerprint: [7; 32], id: MessageId(3 << 90), fate };
             assert_eq!(read(&wire(told)), Some(told));

@@ -1,4 +1,5 @@
-//! `--others-are-lost`: lets a node go on whose cluster has lost all others, disks and all.
+//! Forcing a new cluster (`--others-are-lost`): lets a node continue alone after all other members
+//! and their disks have been lost.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,15 +18,15 @@ use crate::runtime::config::versions;
 use crate::runtime::store::repair;
 use crate::runtime::{say, startup};
 
-/// Makes the node of the configuration in `path`, which must not run, the only member of its cluster.
-/// False when the configuration is refused; what there is to say has been printed.
+/// Makes the node configured in `path` the only member of its cluster. The node must not be
+/// running. Returns false if the configuration is rejected; the diagnostics have then been printed.
 ///
 /// # Errors
 ///
-/// When another member still answers, when this node lacks a part of the queue, or when the store
+/// Fails if another member still responds, if this node lacks part of the queue, or if the store
 /// cannot be opened or written.
 pub fn survive(path: &Path) -> Result<bool> {
-    let path = &std::path::absolute(path).context("the working directory is gone")?;
+    let path = &std::path::absolute(path).context("cannot determine the working directory")?;
     let Some(opening) = versions::open(path, false) else {
         eprintln!("mtad: {} is refused", path.display());
         return Ok(false);
@@ -33,22 +34,22 @@ pub fn survive(path: &Path) -> Result<bool> {
     let spool = &opening.local.server.spool;
     let credentials = Arc::new(Credentials::open(spool)?);
     let Some(card) = credentials.card() else {
-        bail!("this node is a member of no cluster: no other one can hold it up");
+        bail!("this node is not a member of a cluster, so there are no other members to remove");
     };
     go_on_alone(&opening.local, &credentials, &repair::store_dir(spool))?;
     repair::write_peers(spool, &BTreeMap::new()).context("cannot write the list of peers")?;
-    say(format_args!("mtad: {} is the only member of its cluster now: start it", card.node));
+    say(format_args!("mtad: {} is now the only member of its cluster and can be started", card.node));
     Ok(true)
 }
 
-/// Makes the node the only member of its cluster in the store in `dir`.
+/// Rewrites the store in `dir` so that this node is the only member of its cluster.
 pub(crate) fn go_on_alone(
     config: &Config,
     credentials: &Arc<Credentials>,
     dir: &Path,
 ) -> Result<()> {
     let spool = &config.server.spool;
-    let base = std::env::current_dir().context("the working directory is gone")?;
+    let base = std::env::current_dir().context("cannot determine the working directory")?;
     let foundation = Foundation::new(base, spool.join("accounting"));
     let peers: Arc<dyn Peers> = transport(credentials);
     let fatal = FatalHook::new(|reason| eprintln!("mtad: {reason}"));
@@ -60,5 +61,5 @@ pub(crate) fn go_on_alone(
         .context("cannot start the runtime")?;
     runtime
         .block_on(queue::survive(options))
-        .with_context(|| format!("the queue in {} cannot go on alone", spool.display()))
+        .with_context(|| format!("cannot force a single-node cluster for the queue in {}", spool.display()))
 }

@@ -1,4 +1,5 @@
-//! Attempts of unknown result: what a former run left open is marked before anything is sent.
+//! Startup of in-doubt delivery tracking. Attempts that the previous run left without a result are
+//! marked before any mail is sent.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,21 +11,22 @@ use convoy_store::Queue;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-/// How long a start waits for marks on what a former run left open.
+/// How long startup waits for the previous run's unfinished attempts to be marked.
 const MARK_GRACE: Duration = Duration::from_secs(2);
 
-/// What is in doubt, here and elsewhere.
+/// The state of in-doubt deliveries, both local and reported by other nodes.
 pub(crate) struct Doubting {
     pub(crate) journal: Arc<Journal>,
     pub(crate) foreign: Arc<Foreign>,
     pub(crate) tasks: Vec<JoinHandle<()>>,
 }
 
-/// Opens the journal of what is in doubt, marks what a former run left open, and starts the tasks
-/// that keep marks up. Must be done before anything is sent again.
+/// Opens the in-doubt journal, marks the attempts that the previous run left unfinished, and starts
+/// the tasks that maintain the marks. Must be called before any mail is sent.
 ///
 /// # Errors
-/// When the journal cannot be opened.
+///
+/// Fails if the journal cannot be opened.
 pub(crate) async fn keep_doubts(
     spool: &Path,
     queue: &Arc<Queue>,
@@ -37,10 +39,10 @@ pub(crate) async fn keep_doubts(
     let (open, mark) = (Arc::clone(&journal), Arc::clone(queue));
     let marking = runtime.spawn(async move {
         let marked = in_doubt::mark_left_open(&open, mark.as_ref(), mark.as_ref());
-        // Where no leader is known yet, the tasks go on.
+        // If no leader is known yet, the background tasks finish the marking.
         let _late = tokio::time::timeout(MARK_GRACE, marked).await;
     });
-    marking.await.context("the runtime ended")?;
+    marking.await.context("the async runtime has shut down")?;
     let around = in_doubt::Surroundings {
         mark: queue.clone(),
         work: queue.clone(),

@@ -1,4 +1,4 @@
-//! `mtad --join`: becoming a member before anything else is started.
+//! `mtad --join`: joins a cluster before the rest of the node starts.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -14,16 +14,16 @@ use tokio::runtime::Handle;
 use super::bootstrap;
 use crate::runtime::say;
 
-/// What the command line says about joining.
+/// The command-line options for joining a cluster.
 #[derive(Clone, Debug)]
 pub struct JoinWith {
     /// `HOST:PORT` of a member.
     pub address: String,
-    /// From `mtactl cluster token`. A node that is a member already needs none.
+    /// The join token from `mtactl cluster token`. A node that is already a member needs none.
     pub token: Option<String>,
 }
 
-/// Joins, unless the node is a member already.
+/// Joins the cluster, unless the node is already a member.
 pub(crate) async fn join(
     config: &Config,
     credentials: &Arc<Credentials>,
@@ -32,15 +32,15 @@ pub(crate) async fn join(
 ) -> Result<()> {
     let Some(text) = with.token else {
         if let Some(card) = credentials.card() {
-            tracing::info!("{} is a member of cluster {} already", card.node, card.cluster);
+            tracing::info!("{} is already a member of cluster {}", card.node, card.cluster);
             return Ok(());
         }
-        bail!("--join needs --token: `mtactl cluster token` on a member makes one");
+        bail!("--join needs --token: create one with `mtactl cluster token` on a member");
     };
     let token: JoinToken = text.parse()?;
     match join_client::check(&config.server.spool, credentials, &token)? {
         Readiness::Member => {
-            tracing::info!("this node is a member already, and just starts");
+            tracing::info!("this node is already a member, so it starts normally");
             return Ok(());
         }
         Readiness::Fresh => {}
@@ -62,19 +62,20 @@ pub(crate) async fn join(
     };
     let credentials = Arc::clone(credentials);
     let waiting = |why: &str| {
-        eprintln!("mtad: not let into the cluster yet: {why}");
-        tracing::info!("not let into the cluster yet: {why}");
+        eprintln!("mtad: not admitted to the cluster yet: {why}");
+        tracing::info!("not admitted to the cluster yet: {why}");
     };
     let joining = runtime.spawn(async move {
         join_client::join(&with.address, &token, applicant, &credentials, waiting).await
     });
-    let card = joining.await.context("the runtime ended")??;
+    let card = joining.await.context("the async runtime has shut down")??;
     say(format_args!("mtad: joined cluster {} as {}", card.cluster, card.node));
     tracing::info!("joined cluster {} as {}", card.cluster, card.node);
     Ok(())
 }
 
-/// A member that cannot start would be one in name only: what hinders it is told before.
+/// Checks that all listeners can be bound before joining, so that the cluster does not gain a
+/// member that cannot start.
 fn check_listeners(config: &Config) -> Result<()> {
     let smtp = config.listeners.iter().map(|listener| ("smtp-listener", listener.address));
     let health = config.server.health_listener.map(|address| ("health-listener", address));

@@ -1,4 +1,5 @@
-//! The steward of this node: what it is given, and what of it the rest of the node follows.
+//! Wiring of the cluster reconciler: its dependencies, the node's self-description, and the
+//! decision whether the node accepts mail.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,10 +22,10 @@ use tracing::{info, warn};
 use super::bootstrap;
 use crate::runtime::components::Parts;
 
-/// Between looks at what this node says of itself.
+/// How often the node's description is refreshed.
 const DESCRIBE_EVERY: Duration = Duration::from_secs(1);
 
-/// The sessions of this node.
+/// Gives the reconciler access to this node's delivery sessions.
 struct Sessions(Arc<Delivery>);
 
 impl Sending for Sessions {
@@ -33,10 +34,10 @@ impl Sending for Sessions {
     }
 }
 
-/// How long a node may take to say whether it can collect.
+/// How long a node may take to report whether it can be the accounting collector.
 const ASK: Duration = Duration::from_secs(2);
 
-/// Accounting of the other nodes.
+/// Asks other nodes whether they can be the accounting collector.
 struct Collectors(Arc<dyn Peers>);
 
 impl Collecting for Collectors {
@@ -44,13 +45,13 @@ impl Collecting for Collectors {
         let channel = self.0.channel(node);
         Box::pin(async move {
             let asked = async { accounting::hindrance_of(channel?).await };
-            let late = || Err("it does not say whether it can".to_owned());
+            let late = || Err("it did not respond in time".to_owned());
             tokio::time::timeout(ASK, asked).await.unwrap_or_else(|_| late()).unwrap_or_else(Some)
         })
     }
 }
 
-/// The steward of a node, before it is set to work.
+/// Creates the node's reconciler without starting it.
 pub(crate) fn steward(
     queue: &Arc<Queue>,
     delivery: &Arc<Delivery>,
@@ -66,14 +67,14 @@ pub(crate) fn steward(
     })
 }
 
-/// The tasks of a steward.
+/// The tasks of the reconciler.
 pub(crate) struct Stewardship {
     stop: watch::Sender<bool>,
     tasks: Vec<JoinHandle<()>>,
 }
 
 impl Stewardship {
-    /// Sets the steward to work. To be called within the multi-thread runtime.
+    /// Starts the reconciler's tasks. Must be called within the multi-thread runtime.
     pub(crate) fn begin(parts: &Arc<Parts>) -> Self {
         let (stop, stopped) = watch::channel(false);
         let tasks = vec![
@@ -84,7 +85,7 @@ impl Stewardship {
         Self { stop, tasks }
     }
 
-    /// Ends it.
+    /// Stops the reconciler's tasks.
     pub(crate) fn end(&self) {
         self.stop.send_replace(true);
         for task in &self.tasks {
@@ -93,7 +94,7 @@ impl Stewardship {
     }
 }
 
-/// Lets other nodes lead what this one leads, where there are any.
+/// Transfers leadership of all groups that this node leads to other nodes, if there are any.
 pub(crate) async fn hand_over(steward: &Arc<Steward>) -> Left {
     let alone = steward.meta.cluster().borrow().members.len() < 2;
     if alone {
@@ -102,14 +103,14 @@ pub(crate) async fn hand_over(steward: &Arc<Steward>) -> Left {
     }
     let left = steward.hand_over_all().await;
     if !left.handed.is_empty() {
-        info!("other nodes lead {} now, which were led here", names(&left.handed));
+        info!("transferred leadership of {} to other nodes", names(&left.handed));
     }
     if !left.kept.is_empty() {
         warn!("no other node could take over {}", names(&left.kept));
     }
     if !left.stuck.is_empty() {
         warn!(
-            "no majority answers for {}: what is queued there waits until enough nodes are back",
+            "no majority answers for {}: the mail queued there waits until enough nodes are back",
             names(&left.stuck)
         );
     }
@@ -120,7 +121,7 @@ fn names(groups: &[GroupId]) -> String {
     groups.iter().map(GroupId::to_string).collect::<Vec<_>>().join(" ")
 }
 
-/// Keeps what this node says of itself current.
+/// Refreshes the node's description periodically.
 async fn describe(parts: Arc<Parts>) {
     let mut tick = tokio::time::interval(DESCRIBE_EVERY);
     let mut has_warned = false;
@@ -143,7 +144,7 @@ fn is_zone_ignored(parts: &Parts) -> bool {
         && !parts.queue.cluster().borrow().supports_topology()
 }
 
-/// Says what this node is now.
+/// Publishes the node's current description.
 pub(crate) fn describe_now(parts: &Parts) {
     let now = Some(description(parts));
     parts.description.send_if_modified(|shown| {
@@ -153,11 +154,11 @@ pub(crate) fn describe_now(parts: &Parts) {
     });
 }
 
-/// What this node is.
+/// Builds the description that this node publishes to the cluster.
 fn description(parts: &Parts) -> Description {
     let config = parts.config.load();
     let known = parts.queue.cluster().borrow().members.get(&parts.queue.me()).cloned();
-    // A node whose configuration lost its listener is known by the address that it had.
+    // If the listener was removed from the configuration, keep the previous address.
     let address = config.server.reached_at().or_else(|| known.map(|member| member.address));
     let address = address.unwrap_or_default();
     let in_force = parts.in_force.borrow().clone();
@@ -174,7 +175,8 @@ fn description(parts: &Parts) -> Description {
     }
 }
 
-/// A node that drains, is being removed, or has no configuration but its own part, takes no mail.
+/// Makes the node reject mail while it is draining, is being removed, or has no shared
+/// configuration yet.
 async fn follow_standing(parts: Arc<Parts>) {
     let (mut cluster, mut in_force) = (parts.queue.cluster(), parts.in_force.subscribe());
     loop {
@@ -189,14 +191,14 @@ async fn follow_standing(parts: Arc<Parts>) {
     }
 }
 
-/// Refuses new mail for a while, or takes it again.
+/// Starts or stops rejecting new mail temporarily, according to the node's current state.
 pub(crate) fn decline_or_not(parts: &Parts) {
-    // Held until the verdict is in force, so that an older verdict cannot overwrite it.
+    // Hold the lock until the decision is applied, so that an older decision cannot overwrite it.
     let is_open = parts.is_open.lock();
     parts.ingress.decline(!*is_open || declines(parts));
 }
 
-/// Completes the start: from now on only the standing of the node makes it refuse clients.
+/// Completes startup. From now on, only the node's state determines whether it rejects clients.
 pub(crate) fn open(parts: &Parts) {
     let mut is_open = parts.is_open.lock();
     *is_open = true;
@@ -207,13 +209,14 @@ pub(crate) fn open(parts: &Parts) {
 
 fn declines(parts: &Parts) -> bool {
     let active = is_active(&parts.queue.cluster().borrow(), parts.queue.me());
-    // A node that was told to drain declines, whatever the others know of it yet.
+    // A draining node rejects mail even if the cluster does not know about the drain yet.
     let waits = matches!(parts.state(), RunState::Draining | RunState::Starting);
     !active || waits
 }
 
-/// A node that belongs to no cluster takes mail. The member's `leaving` flag is ignored: it repeats the
-/// node's own state, and after a restart it is still that of the previous run.
+/// Whether the node is an active member. A node outside any cluster counts as active. The member's
+/// `leaving` flag is ignored: it mirrors the node's own state, and after a restart it still has the
+/// previous run's value.
 fn is_active(cluster: &Cluster, node: NodeId) -> bool {
     cluster.members.get(&node).is_none_or(|member| member.standing == Standing::Active)
 }

@@ -1,11 +1,11 @@
-//! What nodes share about TLS, brought to where it is used.
+//! Distributes the cluster's shared TLS session ticket secrets to this node's listeners.
 
 use std::sync::Arc;
 
 use convoy_state::api::Meta;
 use convoy_tls::acceptor::tickets::TicketSecrets;
 
-/// Takes each change of the cluster's ticket secrets to use.
+/// Applies each change of the cluster's ticket secrets.
 pub(crate) async fn follow_secrets(meta: Arc<dyn Meta>, secrets: Arc<TicketSecrets>) {
     let mut cluster = meta.cluster();
     let mut used = Vec::new();

@@ -1,4 +1,5 @@
-//! Encryption towards other domains, as the whole cluster knows it: wired together.
+//! Wiring of the cluster-wide state for outbound TLS: the MTA-STS policy cache, and the counters
+//! and sender for TLS reports.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,20 +20,20 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tracing::warn;
 
-/// How long the last counts may take at a stop.
+/// How long shutdown waits for the TLS report counters to be flushed.
 const LAST_COUNTS: Duration = Duration::from_secs(5);
 
-/// Policies, counts and reports.
+/// The MTA-STS policy cache, the TLS report counters and the report sender.
 pub(crate) struct Encryption {
-    /// What deliveries ask.
+    /// The MTA-STS policies that delivery looks up.
     pub(crate) policies: Arc<Policies>,
-    /// What deliveries tell.
+    /// The counters to which delivery reports the TLS result of each session.
     pub(crate) counter: Arc<Counter>,
     maker: Arc<Maker>,
 }
 
 impl Encryption {
-    /// To be given to deliveries; does nothing of itself yet.
+    /// Creates the components for use by delivery, without starting their tasks.
     pub(crate) fn new(
         queue: &Arc<Queue>,
         dns: &Arc<dyn Resolve>,
@@ -59,7 +60,7 @@ impl Encryption {
         Arc::new(Self { policies, counter, maker })
     }
 
-    /// Keeps policies good, tells counts, sends reports.
+    /// Starts the tasks that refresh policies, flush counters and send reports.
     pub(crate) fn begin(&self, runtime: &Handle) -> Vec<JoinHandle<()>> {
         vec![
             runtime.spawn(Arc::clone(&self.policies).renew()),
@@ -68,15 +69,15 @@ impl Encryption {
         ]
     }
 
-    /// Tells what the last sessions have counted.
+    /// Flushes the counts of the last sessions.
     pub(crate) async fn end(&self) {
         if tokio::time::timeout(LAST_COUNTS, self.counter.tell()).await.is_err() {
-            warn!("the last counts for TLS reports are lost");
+            warn!("timed out flushing the TLS report counters, the latest counts are lost");
         }
     }
 }
 
-/// What administration asks.
+/// Adapter that implements the admin service's MTA-STS and TLS report operations.
 pub(crate) struct Port(pub(crate) Arc<Encryption>);
 
 impl TlsPort for Port {
@@ -94,7 +95,7 @@ impl TlsPort for Port {
 
     fn preview_report(&self, day: u32, domain: String) -> BoxFuture<'_, Result<String, Refusal>> {
         async move {
-            // What this node has counted just now is part of it.
+            // Flush first, so that the preview includes this node's latest counts.
             self.0.counter.tell().await;
             let preview = self.0.maker.preview(day, &domain).await;
             preview.map_err(|none| Refusal::Refused(none.to_string()))

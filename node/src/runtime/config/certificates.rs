@@ -1,5 +1,5 @@
-//! Certificates while the node runs: their files are watched, new ones are put to use wholly or not
-//! at all, and what is in use is told.
+//! Hot reloading of certificates. Watches the certificate files, applies changes atomically, and
+//! reports which certificates are in use.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -26,14 +26,14 @@ use tracing::{error, info, warn};
 use super::versions;
 use crate::runtime::components::Parts;
 
-/// How often files are looked at. What has changed is read at the second look.
+/// How often the files are polled. A change is loaded at the second poll that sees it.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// How often it is said that a certificate expires soon or has expired.
+/// How often to warn about certificates that have expired or will expire soon.
 const REMIND_EVERY: Duration = Duration::from_secs(24 * 3600);
-/// Domains with the same client certificate that are named.
+/// Maximum number of queues to list by name for one client certificate.
 const NAMED_MAX: usize = 5;
 
-/// What came of the last tries to load files.
+/// The results of the latest attempts to load the certificate files.
 #[derive(Debug, Default)]
 pub(crate) struct Standing(Mutex<Tries>);
 
@@ -41,17 +41,18 @@ pub(crate) struct Standing(Mutex<Tries>);
 struct Tries {
     loaded_at: Timestamp,
     refused: Option<(Timestamp, String)>,
-    /// Those of clients and users, as they were when they were taken to use.
+    /// Outbound client certificates and user certificates, as of the last load.
     others: Vec<(String, Facts)>,
-    /// For the web monitor, and the certificates that it shows.
+    /// The web monitor's TLS configuration and the certificates that it presents.
     browsers: Option<(Arc<ServerConfig>, Vec<Facts>)>,
-    /// All that are in use, as they were when they were read.
+    /// The metadata of all files in use as of the last read, for change detection.
     files: Settling<Stamps>,
 }
 
 impl Standing {
-    /// All files that `config` names are in use as of now. Reads those of clients and users, and
-    /// once more what the web monitor shares with SMTP.
+    /// Records that all files named in `config` are now in use. Reads the client and user
+    /// certificates, and loads the server certificates again for the web monitor, which shares them
+    /// with SMTP.
     pub(crate) fn loaded(&self, config: &Config) {
         let now = Timestamp::now();
         let others = others(config, now);
@@ -59,7 +60,8 @@ impl Standing {
         let tls = web.tls.as_ref().filter(|_| !web.addresses().is_empty());
         let browsers = tls.map(acceptor::for_browsers).transpose();
         let browsers = browsers.unwrap_or_else(|failed| {
-            error!("the web monitor goes on with the certificates that it had: {failed}");
+            error!("cannot reload the web monitor's certificates, it keeps the previous ones: \
+                 {failed}");
             self.0.lock().browsers.clone()
         });
         let mut tries = self.0.lock();
@@ -67,25 +69,26 @@ impl Standing {
         *tries = Tries { loaded_at: now, refused: None, others, browsers, files };
     }
 
-    /// All files that are in use are read, and what there is to say of them is said, by somebody who
-    /// has first looked at them.
+    /// Records that the files have been read and any problems reported. The caller must have taken
+    /// the snapshot `files` before reading them.
     pub(crate) fn read(&self, files: Stamps) {
         self.0.lock().files = Settling::new(files);
     }
 
-    /// Have files changed since they were read, and not since the last look? May wait for a disk.
+    /// Whether the files have changed since they were read and have been stable since the last
+    /// poll. May block on disk I/O.
     fn is_outdated(&self) -> bool {
         let read = self.0.lock().files.last_read().clone();
         let now = read.again();
         self.0.lock().files.look(now)
     }
 
-    /// TLS of the web monitor; none where it is served in clear.
+    /// The web monitor's TLS configuration, or `None` if it uses plain HTTP.
     pub(crate) fn browsers(&self) -> Option<Arc<ServerConfig>> {
         self.0.lock().browsers.as_ref().map(|(config, _)| Arc::clone(config))
     }
 
-    /// When those that are shown to servers, or expected of users, expire.
+    /// The expiry times of the outbound client certificates and the user certificates.
     pub(crate) fn ends(&self) -> Vec<(String, Timestamp)> {
         let tries = self.0.lock();
         tries.others.iter().map(|(place, facts)| (place.clone(), facts.until())).collect()
@@ -96,11 +99,11 @@ impl Standing {
     }
 }
 
-/// Reads files again whenever they have changed.
+/// Reloads the certificate files whenever they change.
 pub(crate) async fn watch(parts: Arc<Parts>) {
     let mut tick = tokio::time::interval(LOOK_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    // The start has said it already.
+    // Startup has already logged these warnings.
     let mut reminded = monotonic();
     loop {
         tick.tick().await;
@@ -108,22 +111,22 @@ pub(crate) async fn watch(parts: Arc<Parts>) {
             reminded = monotonic();
             remind(&parts);
         }
-        // Else what a reload is about to read would be read, and told, once more.
+        // Without the lock, files that a reload is about to read would be read and reported twice.
         let _one_at_a_time = parts.reloading.lock().await;
         let looked_at = Arc::clone(&parts);
         let look = move || looked_at.certificates.is_outdated();
         let Ok(is_outdated) = tokio::task::spawn_blocking(look).await else { return };
         if is_outdated {
-            // What there is to say is in the log, and shown by `mtactl cert show`.
+            // The result is logged, and `mtactl cert show` displays it.
             let _ = read_again(&parts).await;
         }
     }
 }
 
-/// Says in the log which certificates in use need to be replaced.
+/// Logs a warning for each certificate in use that needs to be replaced.
 fn remind(parts: &Parts) {
     let now = Timestamp::now();
-    // Those of the cluster are renewed without anybody.
+    // Skip the cluster certificate, which is renewed automatically.
     let kept = |(_, facts): &(String, Facts)| !facts.path.as_os_str().is_empty();
     for (place, facts) in in_use(parts).into_iter().filter(kept) {
         for flaw in facts.dates(now) {
@@ -132,7 +135,7 @@ fn remind(parts: &Parts) {
     }
 }
 
-/// Each certificate at each place.
+/// Lists every certificate in use, once for each place where it is used.
 fn in_use(parts: &Parts) -> Vec<(String, Facts)> {
     let mut found: Vec<(String, Facts)> = Vec::new();
     let host = &parts.config.load().server.host_name;
@@ -155,24 +158,24 @@ fn in_use(parts: &Parts) -> Vec<(String, Facts)> {
     found
 }
 
-/// Reads all files again. Sessions go on with what they began with.
+/// Reloads all certificate files. Existing sessions keep the certificates that they started with.
 pub(crate) async fn reload(parts: &Arc<Parts>) -> Result<Vec<String>, String> {
     let _one_at_a_time = parts.reloading.lock().await;
     read_again(parts).await
 }
 
-/// The same for who keeps others from reloading.
+/// Reloads all certificate files. The caller must hold the reload lock.
 async fn read_again(parts: &Arc<Parts>) -> Result<Vec<String>, String> {
     match take(parts).await {
         Ok(warnings) => {
             for warning in &warnings {
                 warn!("{warning}");
             }
-            info!("certificates are read again and in use");
+            info!("certificates reloaded");
             Ok(warnings)
         }
         Err(reason) => {
-            error!("certificate files are not used as they are now, the old ones stay: {reason}");
+            error!("cannot reload the certificate files, the old ones stay in use: {reason}");
             parts.certificates.refused(&reason);
             Err(reason)
         }
@@ -182,7 +185,7 @@ async fn read_again(parts: &Arc<Parts>) -> Result<Vec<String>, String> {
 async fn take(parts: &Arc<Parts>) -> Result<Vec<String>, String> {
     let config = parts.config.load_full();
     let checked = Arc::clone(&config);
-    // What changes after the first look is read once more.
+    // Take the snapshot first, so that a change during the read triggers another reload.
     let check =
         move || (Stamps::named_by(&checked), config_check::check(&checked, Timestamp::now()));
     let checked = tokio::task::spawn_blocking(check).await;
@@ -198,7 +201,8 @@ async fn take(parts: &Arc<Parts>) -> Result<Vec<String>, String> {
     Ok(found.iter().map(said).collect())
 }
 
-/// Certificates that are shown to servers, or expected of users: the place, and the facts.
+/// The outbound client certificates and the user certificates, each with the place where it is
+/// used.
 fn others(config: &Config, now: Timestamp) -> Vec<(String, Facts)> {
     let mut clients: BTreeMap<&Path, (CertificateFile, Vec<String>)> = BTreeMap::new();
     let queues: Vec<_> = config.representative_queues();
@@ -234,7 +238,7 @@ fn named(queues: &[String]) -> String {
     }
 }
 
-/// The node's certificates, as administration asks for them.
+/// Adapter that gives the admin service access to the node's certificates.
 pub(crate) struct Port(pub(crate) Arc<Parts>);
 
 impl CertificatePort for Port {
@@ -253,7 +257,7 @@ impl CertificatePort for Port {
     }
 }
 
-/// One entry for each certificate of a file, with all places where it is used.
+/// Merges the list into one entry per certificate and file, with all places where it is used.
 fn merged(found: Vec<(String, Facts)>, now: Timestamp) -> Vec<proto::Certificate> {
     let mut merged: Vec<(Facts, Vec<String>)> = Vec::new();
     for (place, facts) in found {
@@ -297,7 +301,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_that_a_reload_has_read_are_not_read_again() {
+    fn files_read_by_a_reload_are_not_read_again() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("mail.pem");
         let text =

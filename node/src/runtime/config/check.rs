@@ -1,5 +1,5 @@
-//! Reading a configuration with everything that it names, for the start, a reload, and
-//! `mtad --check-config`.
+//! Loading and validation of a configuration together with the files that it names, for startup,
+//! reload and `mtad --check-config`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,48 +14,48 @@ use super::{dsn_template, writable};
 use crate::runtime::say;
 use crate::runtime::servers::sink;
 
-/// A configuration that was read, and what is to be said about it.
+/// A loaded configuration with its diagnostics.
 pub struct Checked {
-    /// None if it is refused.
+    /// The configuration, or `None` if it has errors.
     pub config: Option<Config>,
     /// Errors and warnings.
     pub diagnostics: Vec<Diagnostic>,
 }
 
-/// The configuration that nodes share, which is read together with a node's own file.
+/// The cluster-wide shared configuration, which is loaded together with a node's own file.
 #[derive(Clone, Debug)]
 pub struct Shared {
-    /// Its files.
+    /// The files of the shared configuration.
     pub bundle: Bundle,
-    /// Its version, if it has one already.
+    /// The version number, if one has been assigned.
     pub version: Option<u64>,
 }
 
-/// Reads `path`, then the certificates, keys and cipher strings that it names, and looks at the
-/// directories that a node writes to. Keys that sign mail come with the configuration. Without a shared
-/// one, `path` may be a node's part of one that is still to come.
+/// Loads `path` and the certificates, keys and cipher strings that it names, and checks the
+/// directories that the node writes to. DKIM keys are loaded into the configuration. If `shared` is
+/// `None`, `path` may hold only the node's part, with the shared part to follow later.
 #[must_use]
 pub fn read(path: &Path, shared: Option<&Shared>) -> Checked {
     read_with(path, &SystemFiles, shared)
 }
 
-/// Reads a configuration given as a text; files that it includes are read from this machine.
+/// Loads a configuration from a string. Included files are read from this machine.
 #[must_use]
 pub fn read_text(text: &str, shared: Option<&Shared>) -> Checked {
     read_with(Path::new(TEXT), &TextAndSystem(text), shared)
 }
 
-/// The node-local settings in `path`, without a look at the files that they name. None if they
-/// have errors.
+/// Loads the node-local settings in `path` without checking the files that they name. Returns
+/// `None` if they have errors.
 #[must_use]
 pub fn read_local(path: &Path) -> Option<Config> {
     config::load_local(path, &SystemFiles).config
 }
 
-/// How findings name a text that is no file.
+/// The file name that diagnostics show for a configuration given as a string.
 const TEXT: &str = "(text)";
 
-/// One text in place of the main file.
+/// A file system in which a string stands in for the main file.
 struct TextAndSystem<'a>(&'a str);
 
 impl Files for TextAndSystem<'_> {
@@ -83,7 +83,7 @@ fn read_with(path: &Path, files: &dyn Files, shared: Option<&Shared>) -> Checked
     look_around(loaded, Severity::Error)
 }
 
-/// Looks at the files that a configuration names.
+/// Loads and checks the files and directories that a configuration names.
 fn look_around(loaded: Loaded, unwritable: Severity) -> Checked {
     let mut diagnostics = loaded.diagnostics;
     let Some(mut config) = loaded.config else {
@@ -103,7 +103,7 @@ fn look_around(loaded: Loaded, unwritable: Severity) -> Checked {
     Checked { config: (!refused).then_some(config), diagnostics }
 }
 
-/// Refuses a configuration whose `directive` names a file that cannot be read.
+/// Builds the error for a `directive` that names an unreadable file.
 pub(crate) fn unreadable(
     config: &Config,
     directive: &str,
@@ -117,15 +117,16 @@ pub(crate) fn unreadable(
     Diagnostic { severity: Severity::Error, message, position, width, help: None }
 }
 
-/// `mtad --check-config FILE [--shared FILE]`: prints every error and warning; true when it may be
-/// used.
+/// Implements `mtad --check-config FILE [--shared FILE]`: prints every error and warning. Returns
+/// true if the configuration is usable.
 #[must_use]
 pub fn print(path: &Path, shared: Option<&Path>) -> bool {
     let loaded = match shared {
         Some(shared) => config::load_both(path, shared, &SystemFiles),
         None => config::load_own(path, &SystemFiles),
     };
-    // Whoever checks a file need not be the user that the node runs as.
+    // Unwritable directories are only warnings here, because the check may run as a different user
+    // from the node.
     let checked = look_around(loaded, Severity::Warning);
     for diagnostic in &checked.diagnostics {
         say(format_args!("{diagnostic}\n"));
@@ -151,7 +152,8 @@ fn counted(n: usize, noun: &str) -> String {
     format!("{n} {noun}{}", if n == 1 { "" } else { "s" })
 }
 
-/// `mtad --list-ciphers STRING`: prints what the string selects; true when it selects anything.
+/// Implements `mtad --list-ciphers STRING`: prints the cipher suites that the string selects.
+/// Returns true if it selects any.
 #[must_use]
 pub fn print_ciphers(string: &str) -> bool {
     match tls::suite::cipher::select(string) {

@@ -1,5 +1,5 @@
-//! The text of `dsn-failed-body-template-from`: read with the configuration, and good for as long as
-//! that is in force, whatever happens to the file.
+//! Loads the DSN body template (`dsn-failed-body-template-from`). It is read with the configuration
+//! and stays in effect as long as that does, even if the file changes.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -12,11 +12,11 @@ use super::check::unreadable;
 
 /// The directive that names the file.
 const DIRECTIVE: &str = "dsn-failed-body-template-from";
-/// Longest text: it is in every notice of failure.
+/// Maximum size of the template, which goes into every failure DSN.
 const MAX_BYTES: u64 = 64 * 1024;
 
-/// Reads the text, and tells of names in it that stand for nothing. What cannot be read refuses the
-/// configuration.
+/// Reads the template and warns about unknown variables. An unreadable file is a configuration
+/// error.
 pub(crate) fn load(config: &mut Config) -> Vec<Diagnostic> {
     let Some(path) = config.server.failure_notice.body_file.clone() else { return Vec::new() };
     match read(&path) {
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_that_cannot_be_read_refuses_the_configuration() {
+    fn an_unreadable_template_is_a_configuration_error() {
         let directory = tempfile::tempdir().unwrap();
         for (name, content, expected) in [
             ("good", Some(vec![b'x'; 64 * 1024]), ""),
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_stand_for_nothing_are_told_where_they_are() {
+    fn unknown_variables_are_reported_with_their_position() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("words");
         let text = "Dear ${originator},\n\nfür ${recpient}: ${Response}, ${${date}}, ${open\n";

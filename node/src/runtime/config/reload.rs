@@ -1,4 +1,4 @@
-//! Putting a new configuration to use: wholly, or not at all.
+//! Configuration reload. A new configuration is applied either completely or not at all.
 
 use std::sync::Arc;
 
@@ -15,14 +15,14 @@ use crate::runtime::components::Parts;
 use crate::runtime::log::LogSettings;
 use crate::runtime::open_files;
 
-/// Reads the configuration of the running node again: its own file, with what the cluster shares.
-/// With an error among the findings, nothing has changed.
+/// Reloads the node's own file together with the shared configuration. If the returned diagnostics
+/// contain an error, nothing has changed.
 pub(crate) async fn reload(parts: &Arc<Parts>) -> Result<Vec<proto::Diagnostic>, Refusal> {
     let _one_at_a_time = parts.reloading.lock().await;
     put_to_use(parts).await
 }
 
-/// Puts each new version of the shared configuration to use as soon as it is applied here.
+/// Reloads whenever a new version of the shared configuration is applied on this node.
 pub(crate) async fn follow(parts: Arc<Parts>) {
     let mut cluster = parts.queue.cluster();
     loop {
@@ -30,7 +30,8 @@ pub(crate) async fn follow(parts: Arc<Parts>) {
         let tried = || parts.in_force.borrow().tried;
         if active > tried() {
             let _one_at_a_time = parts.reloading.lock().await;
-            // A reload may have been quicker. What there is to say is in the log.
+            // Check again, since a manual reload may have got there first. The diagnostics are
+            // logged.
             if active > tried()
                 && let Err(failed) = put_to_use(&parts).await
             {
@@ -49,7 +50,7 @@ async fn put_to_use(parts: &Arc<Parts>) -> Result<Vec<proto::Diagnostic>, Refusa
     let path = parts.path.clone();
     let checking = move || {
         let checked = check::read(&path, shared.as_ref());
-        // What changes after this look is read once more.
+        // Any change to the files after this snapshot triggers a certificate reload.
         let files = checked.config.as_ref().map(Stamps::named_by).unwrap_or_default();
         (checked, files)
     };
@@ -63,7 +64,8 @@ async fn put_to_use(parts: &Arc<Parts>) -> Result<Vec<proto::Diagnostic>, Refusa
     };
     let old = parts.config.load_full();
     let waiting = restart_needed(&parts.started_with, &config);
-    // Whoever pushes a configuration, or sends a signal, reads it there.
+    // Log these too: an operator who pushes a configuration or sends SIGHUP sees them only in the
+    // log.
     waiting.iter().for_each(|finding| info!("{}", finding.text));
     findings.extend(waiting);
     findings.extend(open_files::check(&config).map(|text| general(proto::Severity::Warning, text)));
@@ -77,7 +79,7 @@ async fn put_to_use(parts: &Arc<Parts>) -> Result<Vec<proto::Diagnostic>, Refusa
         return Ok(findings);
     }
     if let Err(failed) = parts.log.configure(log).await {
-        let text = format!("the log stays where it is: {failed}");
+        let text = format!("cannot switch to the new log file, the old one stays in use: {failed}");
         findings.push(general(proto::Severity::Warning, text));
     }
     parts.tunnels.config_changed();
@@ -92,8 +94,8 @@ async fn put_to_use(parts: &Arc<Parts>) -> Result<Vec<proto::Diagnostic>, Refusa
     Ok(findings)
 }
 
-/// Notes that a version was tried in vain. A reload that fails while it is in force takes nothing
-/// from it.
+/// Records that a version was rejected. A failed reload of the version that is already in effect
+/// does not mark it as rejected.
 fn refused(parts: &Parts, version: u64, reason: &str) {
     parts.in_force.send_if_modified(|in_force| {
         let news = in_force.version != version;
@@ -112,16 +114,17 @@ fn log_all(diagnostics: &[Diagnostic]) {
     }
 }
 
-/// Reads files on a thread that may wait for a disk.
+/// Runs a closure that reads files on a blocking thread.
 pub(crate) async fn read<T: Send + 'static>(
     read: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Refusal> {
     tokio::task::spawn_blocking(read)
         .await
-        .map_err(|error| Refusal::Failed(format!("the configuration was not read: {error}")))
+        .map_err(|error| Refusal::Failed(format!("cannot read the configuration: {error}")))
 }
 
-/// What a reload does not change, by the configuration that the node was started with.
+/// Returns a warning for each setting that differs from the startup configuration and needs a
+/// restart.
 fn restart_needed(old: &Config, new: &Config) -> Vec<proto::Diagnostic> {
     let (old, new) = (&old.server, &new.server);
     [
@@ -143,12 +146,12 @@ fn restart_needed(old: &Config, new: &Config) -> Vec<proto::Diagnostic> {
     .collect()
 }
 
-/// What concerns no line.
+/// A diagnostic that has no position in a file.
 fn general(severity: proto::Severity, text: String) -> proto::Diagnostic {
     proto::Diagnostic { severity: severity.into(), text, ..Default::default() }
 }
 
-/// A diagnostic as operators get it.
+/// Converts a diagnostic for the admin API.
 pub(crate) fn to_proto(diagnostic: &Diagnostic) -> proto::Diagnostic {
     let is_error = diagnostic.is_error();
     let position = diagnostic.position.as_ref();
@@ -170,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_waits_for_a_start_is_named() {
+    fn settings_that_need_a_restart_are_reported() {
         let config = |text| Config::from_text(text).unwrap();
         let new = config("health-listener 127.0.0.1:8080\nhost-name mx.example\n");
         let found = restart_needed(&config(""), &new);

@@ -1,4 +1,5 @@
-//! `mtad --split-config FILE --out DIR`.
+//! `mtad --split-config FILE --out DIR`: splits a configuration into a node file and a shared
+//! cluster file.
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -13,11 +14,12 @@ use convoy_config::split::{CLUSTER_FILE, NODE_FILE, split};
 use super::check;
 use crate::runtime::say;
 
-/// Writes the two files that a configuration becomes into `out`, and says what went where; true
-/// when they may be used together. Nothing that is there is overwritten.
+/// Writes the node file and the cluster file into `out` and prints which settings went where.
+/// Returns true if the two files are valid together. Existing files are never overwritten.
 ///
 /// # Errors
-/// When a file is there already, or cannot be read or written.
+///
+/// Fails if an output file already exists, or if a file cannot be read or written.
 pub fn print(path: &Path, out: &Path) -> Result<bool> {
     let absolute = normalized(&std::path::absolute(path)?);
     let parts = match split(&absolute, &SystemFiles) {
@@ -26,15 +28,16 @@ pub fn print(path: &Path, out: &Path) -> Result<bool> {
             for diagnostic in &diagnostics {
                 say(format_args!("{diagnostic}\n"));
             }
-            eprintln!("mtad: {} cannot be split before its errors are mended", path.display());
+            eprintln!("mtad: {} cannot be split until its errors are fixed", path.display());
             return Ok(false);
         }
     };
-    // Passwords go where they came from: whoever may read the one file may read both.
+    // The output may contain passwords, so it gets the same permissions as the original file.
     let permissions = fs::metadata(&absolute)
         .with_context(|| format!("cannot read {}", path.display()))?
         .permissions();
-    // Beside the file that is split, what that one includes is in its place already.
+    // If the output directory is that of the original file, the included files are already in
+    // place.
     let root = absolute.parent().unwrap_or(Path::new("/"));
     let is_new = |(name, _): &&(String, String)| {
         let is_made = [NODE_FILE, CLUSTER_FILE].contains(&name.as_str());
@@ -46,7 +49,7 @@ pub fn print(path: &Path, out: &Path) -> Result<bool> {
     };
     let files: Vec<_> = parts.files.iter().filter(is_new).collect();
     if let Some(file) = files.iter().copied().find_map(there) {
-        anyhow::bail!("{} is there already: give another directory", file.display());
+        anyhow::bail!("{} already exists: choose another directory", file.display());
     }
     for (name, text) in files {
         let file = out.join(name);
@@ -60,7 +63,7 @@ pub fn print(path: &Path, out: &Path) -> Result<bool> {
     Ok(check::print(&node, Some(&cluster)))
 }
 
-/// Do both paths lead to one file?
+/// Whether both paths refer to the same file.
 fn is_same(one: &Path, other: &Path) -> bool {
     let [one, other] = [one, other].map(fs::canonicalize);
     one.ok().zip(other.ok()).is_some_and(|(one, other)| one == other)

@@ -1,8 +1,8 @@
-//! Which version of the shared configuration a node runs with.
+//! Selection of the shared configuration's version at startup.
 //!
-//! The store has to be open before it is known whether there is one, and the store's place is in
-//! the node's own file. So the file is read alone first: if it is good as it stands, or at least
-//! in what is node-local, the store opens, and then the whole is read.
+//! The shared configuration is in the store, but the store's location is in the node's own file. So
+//! that file is first read alone. If it is valid, or at least its node-local settings are, the
+//! store is opened and then the complete configuration is loaded.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,29 +23,31 @@ use super::reload;
 use crate::runtime::cluster::bootstrap;
 use crate::runtime::servers::cluster_rpc::Early;
 
-/// A node's own file before its store is open.
+/// A node's own configuration file, as loaded before the store is open.
 pub(crate) struct Opening {
     pub(crate) path: PathBuf,
-    /// The file as one with everything, or as the part of a node whose cluster shares nothing yet.
+    /// The file loaded on its own: either a complete configuration, or the node's part in a cluster
+    /// that has no shared configuration yet.
     alone: Checked,
-    /// What is needed to open the store.
+    /// The node-local settings needed to open the store.
     pub(crate) local: Config,
 }
 
-/// How long a new member waits for what its cluster shares.
+/// How long a new member waits for the shared configuration.
 const NEWCOMER_PATIENCE: Duration = Duration::from_secs(60);
 
-/// The interval between checks whether a rebuild has brought the cluster's state.
+/// How often to check whether a rebuild has restored the cluster's state.
 const REBUILD_POLL: Duration = Duration::from_millis(50);
-/// How often a new member says where it is, if it was moved.
+/// How often a new member announces its address if that has changed.
 const SAY_EVERY: Duration = Duration::from_secs(2);
 
-/// Reads the file for a start. None when it cannot be used in any case; what there is to say has
-/// been printed.
+/// Loads the node's own file for startup. Returns `None` if no shared configuration could make it
+/// valid; the diagnostics have then been printed.
 pub(crate) fn open(path: &Path, joining: bool) -> Option<Opening> {
     let alone = check::read(path, None);
     let local = alone.config.clone().or_else(|| {
-        // What it lacks may be shared, which is known only when the store is open.
+        // The missing settings may be in the shared configuration, which is unknown until the store
+        // is open.
         let possible = |config: &Config| {
             let there = |name| config.server.spool.join(name).is_dir();
             joining || there("store") || there("cluster")
@@ -58,11 +60,13 @@ pub(crate) fn open(path: &Path, joining: bool) -> Option<Opening> {
     Some(Opening { path: path.to_owned(), alone, local: local? })
 }
 
-/// The whole configuration of a starting node: with the newest version of the shared one that can
-/// be used here. To be called within the multi-thread runtime.
+/// Loads the complete configuration of a starting node, using the newest shared version that is
+/// valid on this node. Must be called within the multi-thread runtime.
 ///
 /// # Errors
-/// When there is none, or the file is refused; what there is to say has been printed.
+///
+/// Fails if no version is usable or the node's file is rejected. The diagnostics have then been
+/// printed.
 pub(crate) async fn settle(
     opening: Opening,
     credentials: Arc<Credentials>,
@@ -104,8 +108,8 @@ async fn await_rebuild(
     Ok(())
 }
 
-/// Waits until the admission of this node is applied here, and with it all that was pushed before.
-/// Only then is it known which configuration is the cluster's.
+/// Waits until this node's admission is applied locally, and with it every configuration pushed
+/// earlier. Only then does the node know the cluster's current configuration.
 async fn await_admission(
     local: &Config,
     credentials: &Arc<Credentials>,
@@ -115,7 +119,7 @@ async fn await_admission(
     let early = Early::start(address, credentials, queue)
         .await
         .with_context(|| format!("cluster-listener {address}"))?;
-    info!("waiting for what the cluster shares");
+    info!("waiting for the cluster's shared configuration");
     let me = queue.me();
     let mut cluster = queue.cluster();
     let admitted = cluster.wait_for(|cluster| cluster.members.contains_key(&me));
@@ -129,8 +133,8 @@ async fn await_admission(
     early.stop().await;
     if !in_time {
         bail!(
-            "the cluster did not reach this node at {} within {} s: do cluster-listener and \
-             cluster-address say where it is?",
+            "the cluster did not reach this node at {} within {} s: check that cluster-listener \
+             and cluster-address are correct",
             local.server.reached_at().unwrap_or_default(),
             NEWCOMER_PATIENCE.as_secs()
         );
@@ -138,8 +142,8 @@ async fn await_admission(
     Ok(())
 }
 
-/// A new member that was moved before anybody had reached it would wait in vain where it is now:
-/// the others learn it from itself. Goes on until it is dropped.
+/// Announces this node's address if it has changed since the join. Otherwise a new member that
+/// moved before the cluster first reached it would wait in vain. Runs until it is dropped.
 async fn say_where(local: &Config, credentials: &Credentials, queue: &Queue) {
     let told = credentials.card().map(|card| card.address);
     let Some(address) = local.server.reached_at().filter(|now| Some(now) != told.as_ref()) else {
@@ -147,7 +151,7 @@ async fn say_where(local: &Config, credentials: &Credentials, queue: &Queue) {
     };
     let description = bootstrap::description(&local.server.host_name, address);
     loop {
-        // It is heard once a member has said who leads.
+        // This succeeds once a member has told this node which node is the leader.
         let _later = queue.change(Change::describe(queue.me(), &description)).await;
         tokio::time::sleep(SAY_EVERY).await;
     }
@@ -180,7 +184,7 @@ async fn newest_usable(
     bail!("{} is refused with every version of the cluster's configuration", path.display())
 }
 
-/// The version of the shared configuration that should be in force, if there is any.
+/// The active version of the shared configuration, if there is one.
 pub(crate) fn active(meta: &dyn Meta) -> Result<Option<Shared>, Refusal> {
     let active = meta.cluster().borrow().configuration.clone();
     active.map(shared).transpose()
@@ -193,7 +197,7 @@ fn shared(configuration: Configuration) -> Result<Shared, Refusal> {
     Ok(Shared { bundle, version: Some(version) })
 }
 
-/// The first error, and how many more there are.
+/// The first error, with the number of further errors.
 pub(crate) fn reason(diagnostics: &[Diagnostic]) -> String {
     let mut errors = diagnostics.iter().filter(|diagnostic| diagnostic.is_error());
     let first = errors.next().map(first_line).unwrap_or_default();
@@ -218,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_can_found_a_cluster_that_is_to_share_what_its_listeners_name() {
+    fn a_bootstrap_node_may_refer_to_sources_that_will_be_shared_later() {
         let place = tempfile::tempdir().unwrap();
         let path = place.path().join("node.conf");
         let (spool, log) = (place.path().join("spool"), place.path().join("mtad.log"));
@@ -228,7 +232,7 @@ mod tests {
             log.display()
         );
         let founder = format!("{own}cluster-listener 127.0.0.1:2526\n");
-        // What is in force, and whether it waits for the other part.
+        // Whether the file is accepted and, if so, whether it still needs the shared part.
         let begins = |text: &str| {
             std::fs::write(&path, text).unwrap();
             open(&path, false).map(|opening| opening.alone.config.map(|config| config.is_part))
@@ -236,6 +240,6 @@ mod tests {
         assert_eq!(begins(&founder), Some(Some(true)));
         let named = "<source customers>\n always-allow-relaying yes\n</source>\n";
         assert_eq!(begins(&format!("{founder}{named}")), Some(Some(false)));
-        assert_eq!(begins(&own), None, "there is no other part");
+        assert_eq!(begins(&own), None, "without a cluster there is no shared part");
     }
 }

@@ -1,8 +1,8 @@
-//! Whether a node can write where the configuration tells it to: accounting files, files that are picked
-//! up, the store and the log.
+//! Checks that the node can write to the configured locations: accounting files, pickup
+//! directories, the store and the log.
 //!
-//! Rows that were accepted wait for their file as long as it takes, and no later configuration
-//! takes them elsewhere; so a directory that cannot be is refused before the first row.
+//! Accepted accounting rows wait for their file indefinitely, and a later configuration cannot
+//! redirect them. So an unusable directory is rejected before the first row is written.
 
 use std::path::Path;
 
@@ -11,8 +11,8 @@ use convoy_config::{Diagnostic, Severity};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
-/// What stands against these files. `unwritable` is how grave it is that this process may not
-/// write to a directory: `--check-config` may run as another user than the node.
+/// Checks the directories of the accounting files. `unwritable` is the severity to report if this
+/// process lacks write permission; `--check-config` may run as a different user from the node.
 pub(crate) fn check(files: &[AcctFile], unwritable: Severity) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for file in files {
@@ -25,7 +25,7 @@ pub(crate) fn check(files: &[AcctFile], unwritable: Severity) -> Vec<Diagnostic>
     found
 }
 
-/// The same for what no node is without.
+/// Checks the store's directory and the log file.
 pub(crate) fn check_own(server: &Server, unwritable: Severity) -> Vec<Diagnostic> {
     let store = fault(&server.spool.join("store"), unwritable);
     let log = server.log_file.as_deref().and_then(|file| match access(file, Access::WRITE_OK) {
@@ -37,21 +37,23 @@ pub(crate) fn check_own(server: &Server, unwritable: Severity) -> Vec<Diagnostic
     faults.filter_map(|(name, fault)| Some(diagnostic(name, fault?))).collect()
 }
 
-/// The same for the directories of `pickup`, which are made when they are missing, too.
+/// Checks the `pickup` directories, which are also created if they are missing.
 pub(crate) fn check_pickup(pickup: &Pickup, unwritable: Severity) -> Vec<Diagnostic> {
     let directories = [&pickup.directory, &pickup.bad_directory];
     let faults = directories.into_iter().filter_map(|directory| fault(directory, unwritable));
     faults.map(|fault| diagnostic("pickup", fault)).collect()
 }
 
-/// What stands against `name`. A warning becomes an error when the same user starts a node.
+/// Builds the diagnostic for the directive `name`. A warning gets a note that it would be an error
+/// for a node run by the same user.
 fn diagnostic(name: &str, (severity, fault): (Severity, String)) -> Diagnostic {
-    let help = "a node that this user starts refuses the configuration".to_owned();
+    let help = "a node started by this user would reject the configuration".to_owned();
     let help = (severity == Severity::Warning).then_some(help);
     Diagnostic { severity, message: format!("{name}: {fault}"), position: None, width: 1, help }
 }
 
-/// Looks at the nearest directory that is there; those below it are made when they are needed.
+/// Checks the nearest existing ancestor of `directory`. Missing directories below it are created on
+/// demand.
 fn fault(directory: &Path, unwritable: Severity) -> Option<(Severity, String)> {
     let here = |path: &Path| path.as_os_str().is_empty();
     let mut ancestors = directory.ancestors().map(|a| if here(a) { Path::new(".") } else { a });
@@ -81,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_picked_up_in_directories_only() {
+    fn pickup_paths_must_be_directories() {
         let place = tempfile::tempdir().unwrap();
         let (directory, file) = (place.path().join("in"), place.path().join("file"));
         std::fs::write(&file, "").unwrap();
@@ -92,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_has_room_for_its_store_and_its_log() {
+    fn the_store_and_log_locations_are_checked() {
         let place = tempfile::tempdir().unwrap();
         let file = place.path().join("file");
         std::fs::write(&file, "").unwrap();
@@ -109,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_warning_says_for_whom_it_is_an_error() {
+    fn a_permission_warning_explains_when_it_is_an_error() {
         let fault =
             |severity| diagnostic("spool", (severity, closed(Path::new("/x"), Errno::ACCESS)));
         let warning = fault(Severity::Warning);
@@ -118,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_cannot_be_is_refused() {
+    fn an_accounting_directory_that_cannot_be_created_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
         let place = directory.path().display();
         std::fs::write(directory.path().join("file"), "").unwrap();

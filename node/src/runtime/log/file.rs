@@ -1,4 +1,4 @@
-//! The file that lines go to, and its predecessors `log.1` … `log.N`. Time is an argument.
+//! The log file and its rotation to `log.1` … `log.N`. The current time is passed as an argument.
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions, Permissions};
@@ -15,9 +15,9 @@ use super::LogSettings;
 pub(super) struct Target {
     settings: LogSettings,
     sink: Sink,
-    /// The day of the lines in the file.
+    /// The date of the lines in the current file.
     day: Date,
-    /// The second whose text is in `stamp`.
+    /// The second for which `stamp` caches the formatted time.
     stamped: u64,
     stamp: String,
 }
@@ -53,7 +53,7 @@ impl Target {
         }
     }
 
-    /// Writes what is in the buffer.
+    /// Flushes the buffer.
     pub(super) fn flush(&mut self) -> io::Result<()> {
         match &mut self.sink {
             Sink::File(file) => file.flush(),
@@ -61,7 +61,8 @@ impl Target {
         }
     }
 
-    /// Rotates when `now` lies on another day than the lines in the file.
+    /// Rotates the log if automatic rotation is on and `now` is on a later day than the lines in
+    /// the file.
     pub(super) fn rotate_at_midnight(&mut self, now: Timestamp) -> io::Result<()> {
         let today = now.local().date();
         if today <= self.day {
@@ -74,7 +75,7 @@ impl Target {
         Ok(())
     }
 
-    /// Begins a new file, whatever the day.
+    /// Rotates the log unconditionally.
     pub(super) fn rotate(&mut self) -> io::Result<()> {
         let Some(path) = self.settings.path.clone() else { return Ok(()) };
         self.flush()?;
@@ -83,12 +84,12 @@ impl Target {
         Ok(())
     }
 
-    /// Puts new settings to use; on an error nothing changes.
+    /// Applies new settings. On error, nothing changes.
     pub(super) fn configure(&mut self, settings: LogSettings, now: Timestamp) -> io::Result<()> {
         if settings == self.settings {
             return Ok(());
         }
-        // A failure to write the old file must not keep the log in it.
+        // A failure to flush the old file must not prevent the switch to the new one.
         let _lost = self.flush();
         *self = Self::open(settings, now)?;
         Ok(())
@@ -106,15 +107,15 @@ fn open(path: &Path, world_readable: bool) -> io::Result<BufWriter<File>> {
     let told = |error: io::Error| {
         io::Error::new(error.kind(), format!("log-file {}: {error}", path.display()))
     };
-    // As with accounting files and the store, its directory is made.
+    // Create the directory if needed, as for accounting files and the store.
     std::fs::create_dir_all(path.parent().unwrap_or(path)).map_err(told)?;
     let file = OpenOptions::new().append(true).create(true).mode(mode).open(path).map_err(told)?;
-    // A file of another owner is written all the same.
+    // This fails if another user owns the file, which is no reason not to write to it.
     let _not_ours = file.set_permissions(Permissions::from_mode(mode));
     Ok(BufWriter::with_capacity(64 * 1024, file))
 }
 
-/// `path.N` is overwritten by `path.N-1`, and so on down to `path` itself.
+/// Renames `path.N-1` to `path.N`, overwriting it, and so on down to `path` itself.
 fn shift(path: &Path, kept: u32) -> io::Result<()> {
     for number in (1..=kept).rev() {
         let from = if number == 1 { path.to_owned() } else { numbered(path, number - 1) };

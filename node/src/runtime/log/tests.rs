@@ -24,7 +24,7 @@ fn line(target: &mut Target, at: Timestamp, text: &str) {
 }
 
 #[test]
-fn old_files_are_numbered_and_the_oldest_goes() {
+fn old_files_are_numbered_and_the_oldest_is_dropped() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log");
     let at = Timestamp::now();
@@ -38,7 +38,7 @@ fn old_files_are_numbered_and_the_oldest_goes() {
 }
 
 #[test]
-fn lines_of_one_day_stay_together_and_are_stamped() {
+fn lines_of_one_day_share_a_file_and_have_timestamps() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("made/log");
     let at = Timestamp::now();
@@ -51,7 +51,7 @@ fn lines_of_one_day_stay_together_and_are_stamped() {
 }
 
 #[test]
-fn without_rotation_midnight_changes_nothing_and_a_moved_file_is_opened_again() {
+fn without_rotation_midnight_is_ignored_and_a_moved_file_is_reopened() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log");
     let at = Timestamp::now();
@@ -67,7 +67,7 @@ fn without_rotation_midnight_changes_nothing_and_a_moved_file_is_opened_again() 
 }
 
 #[test]
-fn a_file_of_yesterday_is_rotated_after_a_restart() {
+fn yesterdays_file_is_rotated_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log");
     std::fs::write(&path, "old\n").unwrap();
@@ -82,7 +82,7 @@ fn a_file_of_yesterday_is_rotated_after_a_restart() {
 }
 
 #[test]
-fn the_mode_follows_the_configuration() {
+fn file_permissions_follow_the_configuration() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log");
     for (world_readable, expected) in [(false, 0o640), (true, 0o644)] {
@@ -94,7 +94,7 @@ fn the_mode_follows_the_configuration() {
 }
 
 #[test]
-fn a_file_that_cannot_be_opened_is_named() {
+fn an_open_error_names_the_file() {
     let settings = settings(Path::new("/dev/null/log"), 1);
     let error = Target::open(settings, Timestamp::now()).err().unwrap().to_string();
     assert!(error.contains("/dev/null/log"), "{error}");
@@ -131,7 +131,7 @@ async fn events_become_lines_and_rotation_and_reload_keep_them_in_order() {
 }
 
 #[test]
-fn lines_that_found_no_room_are_counted_in_the_log() {
+fn dropped_lines_are_counted_in_the_log() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log");
     let (lines, waiting) = sync_channel(2);
@@ -144,7 +144,7 @@ fn lines_that_found_no_room_are_counted_in_the_log() {
             tracing::info!("line {n}");
         }
     });
-    // Nobody was reading yet; now the writer comes, and ends.
+    // Nothing has read the channel so far. Now run the writer, with a stop command already queued.
     commands.send(Command::Stop).unwrap();
     let target = Target::open(settings(&path, 1), Timestamp::now()).unwrap();
     writer::run(target, &waiting, &orders, &dropped);

@@ -1,14 +1,15 @@
-//! The text of an event, made safe for a file of lines.
+//! Formats a `tracing` event as a single, sanitized log line.
 
 use std::fmt::{self, Write as _};
 
 use tracing::Event;
 use tracing::field::{Field, Visit};
 
-/// Bytes of one line; the rest is cut. Remote replies can be long.
+/// Maximum line length in bytes; the rest is truncated. Remote replies can be long.
 const LONGEST: usize = 8 * 1024;
 
-/// Message first; fields, which only libraries have, as `name=value` behind it.
+/// Formats the message, followed by any fields as `name=value`. Only events from libraries have
+/// fields.
 pub(super) fn of(event: &Event<'_>) -> String {
     let mut text = Text::default();
     event.record(&mut text);
@@ -42,7 +43,8 @@ impl Visit for Text {
     }
 }
 
-/// One line: control characters, which a remote host may have sent, are written as `\xNN`.
+/// Keeps the text on one line by escaping control characters, which a remote host may have sent, as
+/// `\xNN`.
 fn safe(text: &str) -> String {
     let mut line = String::with_capacity(text.len().min(LONGEST) + 16);
     for c in text.trim_end().chars() {
@@ -64,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_stays_one_line() {
+    fn control_characters_are_escaped_and_long_lines_truncated() {
         for (text, expected) in [
             ("hello", "hello"),
             ("a\r\nb\n", "a\\x0D\\x0Ab"),

@@ -10,13 +10,13 @@ use convoy_base::clock::Timestamp;
 use super::file::Target;
 use super::{Command, Item};
 
-/// Without lines, the thread wakes this often to rotate at midnight and to tell what was lost.
+/// How often the idle thread wakes up to rotate at midnight and to report dropped lines.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// Lines written before commands are looked at.
+/// Maximum number of lines to write between checks for commands.
 const BATCH: usize = 1024;
 
-/// Writes until it is told to stop or all senders are gone.
+/// Writes lines until a stop command arrives or all senders are dropped.
 pub(super) fn run(
     mut target: Target,
     lines: &Receiver<Item>,
@@ -47,7 +47,7 @@ pub(super) fn run(
     }
 }
 
-/// Writes lines that wait, at most `most`.
+/// Writes up to `max_lines` pending lines.
 fn write_waiting(target: &mut Target, lines: &Receiver<Item>, dropped: &AtomicU64, most: usize) {
     for item in lines.try_iter().take(most) {
         write(target, dropped, item);
@@ -64,14 +64,14 @@ fn write(target: &mut Target, dropped: &AtomicU64, item: Item) {
     }
 }
 
-/// A disk that refuses counts as a line lost: there is nowhere to say more.
+/// Counts an I/O error as one dropped line, since there is nowhere else to report it.
 fn count(dropped: &AtomicU64, result: io::Result<()>) {
     if result.is_err() {
         dropped.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// Says how many lines were lost since it was last said.
+/// Logs the number of lines dropped since the last such report.
 fn tell_dropped(target: &mut Target, dropped: &AtomicU64) {
     let lost = dropped.load(Ordering::Relaxed);
     if lost == 0 {
@@ -90,7 +90,7 @@ enum Then {
     Stop,
 }
 
-/// Lines that were logged before a command are written before it is obeyed.
+/// Executes a command, after writing the lines that were logged before it.
 fn obey(
     target: &mut Target,
     lines: &Receiver<Item>,
@@ -100,7 +100,7 @@ fn obey(
     write_waiting(target, lines, dropped, super::LINES_WAITING);
     tell_dropped(target, dropped);
     count(dropped, target.flush());
-    // Whoever asked may have gone away meanwhile; the work is done all the same.
+    // The caller may have stopped waiting; the command is executed anyway.
     match command {
         Command::Rotate(answer) => drop(answer.send(target.rotate())),
         Command::Configure(settings, answer) => {

@@ -1,5 +1,5 @@
-//! Accepts clients of the Unix socket within the budget of file descriptors. A client for which there
-//! is no descriptor waits in the backlog of the socket.
+//! Accept loop for the admin Unix socket, limited by the file descriptor budget. While no
+//! descriptor is available, clients wait in the socket's backlog.
 
 use std::io;
 use std::pin::Pin;
@@ -11,13 +11,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{UnixListener, UnixStream};
 use tonic::transport::server::{Connected, UdsConnectInfo};
 
-/// A connection with its lease.
+/// A connection with its file descriptor lease.
 pub(crate) struct Client {
     stream: UnixStream,
     _lease: Lease,
 }
 
-/// The clients of `listener`, as they come.
+/// Returns the stream of connections accepted on `listener`.
 pub(crate) fn accept(listener: UnixListener) -> impl Stream<Item = io::Result<Client>> {
     stream::unfold(listener, |listener| async {
         let lease = descriptors::lease(Consumer::Admin).await;

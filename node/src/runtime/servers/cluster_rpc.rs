@@ -1,7 +1,8 @@
-//! The gRPC server on the cluster listener: other nodes, operators elsewhere, and nodes that join.
+//! The gRPC server on the cluster listener, for other nodes, remote operators and joining nodes.
 //!
-//! It serves while the configuration names a listener and the node belongs to a cluster, and
-//! follows both: a cluster that is made and a listener that moves want no restart.
+//! It runs whenever the configuration names a listener and the node belongs to a cluster. It tracks
+//! both conditions, so neither bootstrapping a cluster nor changing the listener's address needs a
+//! restart.
 
 use std::io;
 use std::net::SocketAddr;
@@ -28,59 +29,61 @@ use tracing::{error, info};
 use crate::runtime::cluster::dedup::RepeatsService;
 use crate::runtime::components::{Parts, partitions};
 
-/// How often the configuration is looked at.
+/// How often the configuration is polled for a change of the listener.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How long calls may take to end.
+/// How long in-flight calls may take to finish at shutdown.
 const GRACE: Duration = Duration::from_secs(2);
-/// A client that does not answer a ping is gone. Kept as short as on the side that dials, so that a
-/// leader that is cut off is noticed here as soon as there.
+/// HTTP/2 keepalive interval and timeout. It is as short as on the connecting side, so that both
+/// ends notice a partitioned leader equally soon.
 const KEEPALIVE: Duration = Duration::from_secs(2);
-/// Bytes of a frame: a log entry fits into one, mostly.
+/// Maximum HTTP/2 frame size in bytes. Most log entries fit into one frame.
 const FRAME: u32 = 256 << 10;
-/// Bytes that one call, and that all calls of a connection, may have on their way.
+/// HTTP/2 flow control windows in bytes, per stream and per connection.
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
-/// Calls of one connection at the same time.
+/// Maximum number of concurrent streams per connection.
 const STREAMS: u32 = 4096;
-/// Calls that were given up before this node looked at them. On a busy machine that is no attack:
-/// the other side is a member, and the connection carries the heartbeats of every group.
+/// Maximum number of streams that the peer has reset before this node accepted them. On a busy
+/// machine, many such resets are not an attack: the peer is a member, and the connection carries
+/// the heartbeats of every Raft group.
 const RESETS: usize = 4096;
 
-/// Where the cluster is listened to.
+/// The state of the cluster listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Listening {
-    /// Nowhere: nothing is configured, or the node is alone.
+    /// Not listening: no listener is configured, or the node is not in a cluster.
     Off,
-    /// There.
+    /// Listening on this address.
     On(SocketAddr),
-    /// It should be, and cannot.
+    /// Binding to this address failed, for the given reason.
     Failed(SocketAddr, String),
 }
 
-/// The task that serves.
+/// Handle of the task that supervises the cluster listener.
 pub(crate) struct ClusterRpc {
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
 
 impl ClusterRpc {
-    /// Begins to serve as soon as there is something to serve. To be called within the
-    /// multi-thread runtime.
+    /// Starts the task, which listens as soon as the node has a listener and a cluster. Must be
+    /// called within the multi-thread runtime.
     pub(crate) fn start(parts: Arc<Parts>, asked: Arc<admin::Ports>) -> Self {
         let (stop, stopped) = watch::channel(false);
         Self { stop, task: tokio::spawn(supervise(parts, asked, stopped)) }
     }
 
-    /// Stops taking calls and ends. Streams that are open are cut after the grace time.
+    /// Stops accepting calls and shuts down. Streams that are still open after the grace period are
+    /// aborted.
     pub(crate) async fn stop(self) {
         self.stop.send_replace(true);
         if let Err(error) = self.task.await {
-            error!("the cluster listener did not stop in order: {error}");
+            error!("the cluster listener did not shut down cleanly: {error}");
         }
     }
 }
 
-/// Every service of the cluster listener. Who may call which is in [`need`].
+/// All services of the cluster listener. `required_access` defines the access rules.
 fn services(parts: &Arc<Parts>, asked: &Arc<admin::Ports>) -> Routes {
     let partitions = partitions(&parts.queue);
     let mut services = Routes::builder();
@@ -98,7 +101,8 @@ fn services(parts: &Arc<Parts>, asked: &Arc<admin::Ports>) -> Routes {
     services.routes()
 }
 
-/// Who may make a call. Services that are not named here are for nodes only.
+/// The authorization that a call requires. Services that are not listed here are restricted to
+/// nodes.
 fn need(path: &str) -> Need {
     let mut words = path.split('/').skip(1);
     match (words.next(), words.next()) {
@@ -111,11 +115,12 @@ fn need(path: &str) -> Need {
     }
 }
 
-/// The groups alone, served while the rest of a new member waits for what its cluster shares.
+/// A temporary server with only the Raft peer service, which runs while a new member waits for the
+/// shared configuration.
 pub(crate) struct Early(Serving);
 
 impl Early {
-    /// Begins to serve. To be called within the multi-thread runtime.
+    /// Starts the server. Must be called within the multi-thread runtime.
     pub(crate) async fn start(
         address: SocketAddr,
         credentials: &Arc<Credentials>,
@@ -127,13 +132,13 @@ impl Early {
         Ok(Self(Serving::start(listener, credentials, queue, services.routes())))
     }
 
-    /// Ends, so that all can be served there.
+    /// Stops the server, which frees the address for the full one.
     pub(crate) async fn stop(self) {
         self.0.stop().await;
     }
 }
 
-/// A server at work.
+/// A running gRPC server.
 struct Serving {
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
@@ -159,12 +164,12 @@ impl Serving {
             .layer(Gate(need))
             .add_routes(routes);
         let served = router.serve_with_incoming_shutdown(incoming, async move {
-            // A sender that is gone means that the node has stopped.
+            // If the sender was dropped, the node has stopped.
             let _ = stopped.wait_for(|stop| *stop).await;
         });
         let task = tokio::spawn(async move {
             if let Err(error) = served.await {
-                error!("the gRPC server of the cluster ended: {error}");
+                error!("the cluster gRPC server failed: {error}");
             }
         });
         Self { stop, task }
@@ -200,7 +205,7 @@ async fn supervise(
     }
 }
 
-/// Serves where it is wanted and nowhere else.
+/// Starts, moves or stops the server so that it listens on exactly the `wanted` address.
 async fn follow(
     wanted: Option<SocketAddr>,
     parts: &Arc<Parts>,
@@ -234,7 +239,7 @@ async fn follow(
         return;
     }
     if let Listening::Failed(address, reason) = &next {
-        error!("cluster-listener {address}: {reason}; it is tried again every second");
+        error!("cluster-listener {address}: {reason}; retrying every second");
     }
     parts.listening.send_replace(next);
 }
@@ -244,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_need_what_they_need() {
+    fn each_call_requires_the_right_authorization() {
         for (path, needed) in [
             ("/convoy.admin.v1.Admin/Status", Need::Role(Role::Monitor)),
             ("/convoy.admin.v1.Admin/Delete", Need::Role(Role::Operator)),

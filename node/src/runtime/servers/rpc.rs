@@ -1,6 +1,6 @@
-//! The gRPC server on the Unix socket, and the way to the collector: this node by the same socket,
-//! so that rows travel one way however many nodes there are, and others by the cluster's
-//! connections.
+//! The gRPC server on the Unix socket, and the connector to the accounting collector. A local
+//! collector is reached through the same socket, so that rows take the same code path whatever the
+//! cluster's size. A remote one is reached over the cluster connections.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,11 +21,11 @@ use tonic::transport::{Channel, Endpoint, Server, Uri};
 
 use super::admin_socket;
 
-/// The way to the collector, which is the node that leads the accounting group.
+/// Connects to the collector, which is the leader of the accounting group.
 pub(crate) struct ToCollector {
-    /// Who leads.
+    /// Provides the current leader.
     pub(crate) meta: Arc<dyn Meta>,
-    /// The way to other nodes.
+    /// Connections to the other nodes.
     pub(crate) peers: Arc<dyn Peers>,
     /// `admin-socket`.
     pub(crate) socket: PathBuf,
@@ -49,7 +49,7 @@ impl Connect for ToCollector {
 }
 
 async fn own_socket(path: PathBuf) -> Result<Channel, NoCollector> {
-    // The address is never used: the connector knows the socket.
+    // The URI is ignored: the connector always uses the Unix socket.
     let connector = tower::service_fn(move |_: Uri| {
         let path = path.clone();
         async move { UnixStream::connect(path).await.map(TokioIo::new) }
@@ -60,14 +60,14 @@ async fn own_socket(path: PathBuf) -> Result<Channel, NoCollector> {
         .map_err(|error| NoCollector(format!("the collector cannot be reached: {error}")))
 }
 
-/// The server at work.
+/// The running gRPC server on the Unix socket.
 pub(crate) struct Rpc {
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
 
 impl Rpc {
-    /// Binds the socket and serves administration and the collector on it. To be called within
+    /// Binds the socket and serves the admin and collector services on it. Must be called within
     /// the multi-thread runtime.
     pub(crate) async fn start(
         path: PathBuf,
@@ -83,20 +83,21 @@ impl Rpc {
             .add_service(accounting.service());
         let served =
             router.serve_with_incoming_shutdown(admin_socket::accept(listener), async move {
-                // A sender that is gone means that the node has stopped.
+                // If the sender was dropped, the node has stopped.
                 let _ = stopped.wait_for(|stop| *stop).await;
             });
         let task = tokio::spawn(async move {
-            if let Err(error) = served.await.context("the gRPC server ended") {
+            if let Err(error) = served.await.context("the gRPC server failed") {
                 tracing::error!("{error:#}");
             }
-            // The next start replaces a socket that is left behind; this is for tidiness.
+            // This is only cleanup: the next start would replace a leftover socket.
             let _ = tokio::fs::remove_file(path).await;
         });
         Ok(Self { stop, task })
     }
 
-    /// Stops taking calls and ends. Streams that are open are cut after the grace time.
+    /// Stops accepting calls and shuts down. Streams that are still open after the grace period are
+    /// aborted.
     pub(crate) async fn stop(self) {
         self.stop.send_replace(true);
         let grace = std::time::Duration::from_secs(2);

@@ -1,4 +1,5 @@
-//! The dummy SMTP service: opened where the configuration asks for it, closed where it does not.
+//! Lifecycle of the SMTP sink (`dummy-smtp-port`), which is started and stopped to match the
+//! configuration.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -16,29 +17,30 @@ use tracing::{error, info, warn};
 use crate::runtime::components::Parts;
 use crate::runtime::config::check::unreadable;
 
-/// The directive that names the file of replies.
+/// The directive that names the file of rejection replies.
 const DIRECTIVE: &str = "dummy-smtp-blacklist";
-/// Largest file of replies; what is beyond is not read.
+/// Maximum size of the reply file. Anything beyond it is ignored.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 
-/// What stands against the file of replies, if the service is configured.
+/// Returns an error if the sink is configured and its reply file cannot be read.
 pub(crate) fn check(config: &Config) -> Option<Diagnostic> {
     let path = config.server.dummy_smtp.as_ref()?.replies_file.as_deref()?;
     let failed = read(path).err()?;
     Some(unreadable(config, DIRECTIVE, path, &failed))
 }
 
-/// Opens the port if the service is configured. To be called before mail is sent: a queue that leads
-/// here would be refused, and wait.
+/// Binds the port if the sink is configured. Must be called before mail is sent, or a queue that
+/// routes to the sink would fail to connect and wait for a retry.
 pub(crate) fn bind(config: &Config) -> Option<io::Result<TcpListener>> {
     config.server.dummy_smtp.as_ref().map(|settings| Dummy::bind(settings.address))
 }
 
-/// Begins the service if it is configured, and a task that goes by the configuration until it is
-/// aborted. Gives where the service listens. To be called within the multi-thread runtime.
+/// Starts the sink if it is configured, and a task that applies configuration changes until it is
+/// aborted. Returns the listening address and the task. Must be called within the multi-thread
+/// runtime.
 ///
-/// Mail does not wait for it: one that cannot be opened is told in the log, and tried again at a
-/// reload.
+/// A sink that cannot start does not hold up mail: the failure is logged, and the next reload tries
+/// again.
 pub(crate) fn start(
     parts: &Arc<Parts>,
     arbiters: Vec<ArbiterHandle>,
@@ -52,7 +54,7 @@ pub(crate) fn start(
     let following = tokio::spawn(async move {
         while reloads.changed().await.is_ok() {
             let config = parts.config.load_full();
-            // It reads a file.
+            // This reads a file, so it may block.
             let read = tokio::task::spawn_blocking(move || manners(&config)).await;
             let wanted = read.unwrap_or_default();
             open = match (open.take(), wanted) {
@@ -85,7 +87,7 @@ fn listen(
     let start = |socket| Dummy::start(socket, manners, arbiters.to_vec(), parts.ingress.counters());
     match bound.and_then(start) {
         Ok(dummy) => {
-            warn!("the dummy smtp service listens on {address}: it throws all mail away");
+            warn!("the dummy smtp service listens on {address} and discards all mail");
             Some(dummy)
         }
         Err(failed) => {
@@ -95,7 +97,7 @@ fn listen(
     }
 }
 
-/// Where the service is to listen, and how it is to behave.
+/// The sink's address and options, if it is configured.
 fn manners(config: &Config) -> Option<(SocketAddr, Manners)> {
     let settings = config.server.dummy_smtp.clone()?;
     let refusals = refusals(&settings);
@@ -111,12 +113,12 @@ fn refusals(settings: &DummySmtp) -> Refusals {
     let (refusals, odd) = match read(path) {
         Ok(text) => Refusals::read(&text),
         Err(failed) => {
-            error!("{DIRECTIVE} {file}: {failed}; other replies take its place");
+            error!("{DIRECTIVE} {file}: {failed}; using the default replies instead");
             return Refusals::default();
         }
     };
     if odd > 0 {
-        warn!("{DIRECTIVE} {file}: {odd} lines are no replies that refuse mail");
+        warn!("{DIRECTIVE} {file}: {odd} lines are not valid rejection replies");
     }
     if refusals.is_empty() { Refusals::default() } else { refusals }
 }
@@ -132,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_file_of_replies_refuses_the_configuration() {
+    fn a_missing_reply_file_is_a_configuration_error() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("refused");
         let found = |port: &str| {
@@ -143,7 +145,7 @@ mod tests {
         let error = found(on).expect("an error");
         let begins = format!("config:2:22: error: {}: No such file", path.display());
         assert!(error.starts_with(&begins), "{error}");
-        assert_eq!(found("dummy-smtp-port 0"), None, "nobody reads it");
+        assert_eq!(found("dummy-smtp-port 0"), None, "the file is not read while the sink is off");
         std::fs::write(&path, "random_bounce:550 5.1.1 gone\n").unwrap();
         assert_eq!(found(on), None);
     }

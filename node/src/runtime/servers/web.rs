@@ -1,4 +1,4 @@
-//! The web monitor: opened where the configuration lets somebody read, closed where it does not.
+//! Lifecycle of the web monitor, which listens only while the configuration grants access to it.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -16,7 +16,7 @@ use tracing::{error, info};
 
 use crate::runtime::components::Parts;
 
-/// The node, as the monitor sees it.
+/// The web monitor's view of the node.
 struct Port(Arc<Parts>);
 
 impl WebPort for Port {
@@ -42,11 +42,11 @@ impl WebPort for Port {
     }
 }
 
-/// Opens the monitor, and a task that goes by the configuration until it is aborted. Gives where the
-/// monitor listens. To be called within the multi-thread runtime.
+/// Starts the web monitor, and a task that applies configuration changes until it is aborted.
+/// Returns the listening addresses and the task. Must be called within the multi-thread runtime.
 ///
-/// Mail does not wait for a monitor: one that cannot be opened is told in the log, and tried again
-/// at a reload.
+/// A monitor that cannot start does not hold up mail: the failure is logged, and the next reload
+/// tries again.
 pub(crate) fn start(parts: &Arc<Parts>, asked: &Arc<Ports>) -> (Vec<SocketAddr>, JoinHandle<()>) {
     let parts = Arc::clone(parts);
     let port = Arc::new(Port(Arc::clone(&parts)));
@@ -80,7 +80,7 @@ fn listen(addresses: &[SocketAddr], pages: &Arc<Pages>) -> Vec<Web> {
                 info!("the web monitor listens on {address}");
                 open.push(web);
             }
-            // Where there is no IPv6, IPv4 does.
+            // On a host without IPv6, the IPv4 listener is enough.
             Err(failed) if address.is_ipv6() => {
                 info!("the web monitor does not listen on {address}: {failed}");
             }

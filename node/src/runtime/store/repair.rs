@@ -1,7 +1,7 @@
-//! What a node does about a store that is damaged or missing: it rebuilds the store from its peers,
-//! or refuses to run and names `mtad --salvage`.
+//! Automatic repair of a damaged or missing store. The node rebuilds the store from its peers, or
+//! else refuses to run and refers the operator to `mtad --salvage`.
 //!
-//! A damaged store cannot say whether there are peers, so `SPOOL/peers.json` lists them.
+//! A damaged store cannot be asked for the peers, so they are also listed in `SPOOL/peers.json`.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt as _;
@@ -21,7 +21,7 @@ use convoy_store::repair::rebuild::{self, Remedy};
 use tracing::warn;
 
 const PEERS: &str = "peers.json";
-/// The file is compared with the cluster at least this often.
+/// Maximum interval between comparisons of the peers file with the cluster's membership.
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
 
 /// The addresses of nodes.
@@ -32,10 +32,11 @@ pub(crate) fn store_dir(spool: &Path) -> PathBuf {
     spool.join("store")
 }
 
-/// The nodes from which the store can be rebuilt; none if this node has the only copy of a group.
+/// The nodes from which the store can be rebuilt. Empty if this node has the only copy of any
+/// group.
 pub(crate) fn peers(spool: &Path, credentials: &Credentials) -> Addresses {
     let Some(card) = credentials.card() else { return Addresses::new() };
-    // An earlier version does not write the file.
+    // Older versions of mtad do not write the file.
     let mut peers = read_peers(spool).unwrap_or(card.members);
     peers.remove(&card.node);
     peers
@@ -57,7 +58,7 @@ pub(crate) fn write_peers(spool: &Path, peers: &Addresses) -> io::Result<()> {
     fs::File::open(spool)?.sync_all()
 }
 
-/// Keeps the list of peers current as long as the queue exists.
+/// Keeps the peers file up to date as long as the queue exists.
 pub(crate) async fn record_peers(spool: PathBuf, queue: Weak<Queue>) {
     let Some(mut cluster) = queue.upgrade().map(|queue| queue.cluster()) else { return };
     while let Some(queue) = queue.upgrade() {
@@ -65,7 +66,7 @@ pub(crate) async fn record_peers(spool: PathBuf, queue: Weak<Queue>) {
         drop(queue);
         let spool = spool.clone();
         let update = move || match peers {
-            // A rebuild passes through earlier states of the cluster.
+            // A rebuild replays old cluster states, which must not be recorded.
             _ if rebuild::is_rebuilding(&store_dir(&spool)) => Ok(()),
             Some(peers) if read_peers(&spool).as_ref() != Some(&peers) => {
                 write_peers(&spool, &peers)
@@ -81,7 +82,7 @@ pub(crate) async fn record_peers(spool: PathBuf, queue: Weak<Queue>) {
     }
 }
 
-/// `None` while the node knows of no cluster.
+/// The current peers, or `None` while the node is not a member of a cluster.
 fn current_peers(queue: &Queue) -> Option<Addresses> {
     let (me, cluster) = (queue.me(), queue.cluster().borrow().clone());
     cluster.members.get(&me)?;
@@ -91,12 +92,12 @@ fn current_peers(queue: &Queue) -> Option<Addresses> {
     Some(others.map(|(node, member)| (*node, member.address.clone())).collect())
 }
 
-/// To be called before the store is opened. Begins a rebuild if one is needed and possible.
+/// Starts a rebuild if one is needed and possible. Must be called before the store is opened.
 pub(crate) fn prepare(spool: &Path, credentials: &Credentials, damage: &DamageLog) -> Result<()> {
     let dir = store_dir(spool);
     let card = credentials.card();
     let is_gone = !dir.join("CURRENT").exists() && !rebuild::is_rebuilding(&dir);
-    // Every node that has run has made this file.
+    // Every node that has run before has created the `in-doubt` file.
     if card.is_none() && !dir.exists() && spool.join("in-doubt").exists() {
         damage.found(FileKind::Manifest, &dir, "the store is missing; the queue starts empty");
         damage.lost(&dir);
@@ -105,16 +106,16 @@ pub(crate) fn prepare(spool: &Path, credentials: &Credentials, damage: &DamageLo
     let is_damaged = matches!(rebuild::remedy(&dir), Some(Remedy::Replace(_)));
     if (is_lost || is_damaged) && !peers(spool, credentials).is_empty() {
         rebuild::begin(&dir).context("cannot set the damaged store aside")?;
-        warn!("the store is set aside, and is rebuilt from the other nodes");
+        warn!("the store was set aside and will be rebuilt from the other nodes");
     }
     Ok(())
 }
 
-/// To be called when the node has failed. True if a restart repairs the store.
+/// Whether a restart would repair the store. Call this after the node has failed.
 ///
 /// # Errors
 ///
-/// When the store is damaged and needs an operator.
+/// Fails if the store is damaged and needs an operator.
 pub(crate) fn is_repairable(spool: &Path, credentials: &Credentials) -> Result<bool> {
     match rebuild::remedy(&store_dir(spool)) {
         None => Ok(false),
@@ -127,9 +128,10 @@ pub(crate) fn is_repairable(spool: &Path, credentials: &Credentials) -> Result<b
     }
 }
 
-/// Replaces the process by a new start of the same command. Returns only if that fails.
+/// Re-executes the process with the same arguments. Returns only on failure.
 pub(crate) fn restart() -> anyhow::Error {
-    // An upgrade may have replaced the file; the link still leads to the running program.
+    // An upgrade may have replaced the executable; `/proc/self/exe` still refers to the running
+    // binary.
     let program = std::env::current_exe().ok().filter(|path| path.exists());
     let mut command = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
     let mut arguments = std::env::args_os();

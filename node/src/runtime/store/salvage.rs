@@ -14,21 +14,21 @@ use crate::runtime::cluster::force_new_cluster;
 use crate::runtime::config::versions;
 use crate::runtime::{say, survive};
 
-/// Why a member of a cluster is not salvaged by default.
+/// The error that explains why a cluster member is not salvaged by default.
 const HAS_PEERS: &str = "other nodes have replicas of this store, and a salvaged one would \
     contradict them. Start the node: it rebuilds its store from them. If it refuses, replace it \
     with `mtactl cluster replace`. If all other nodes are lost, add --others-are-lost";
 
-/// Salvages the store of the configuration in `path`, whose node must not run. With
-/// `others_are_lost` the node also becomes the only member of its cluster. False when the
-/// configuration is refused; the diagnostics have been printed.
+/// Salvages the store of the configuration in `path`. The node must not be running. With
+/// `others_are_lost`, the node also becomes the only member of its cluster. Returns false if the
+/// configuration is rejected; the diagnostics have then been printed.
 ///
 /// # Errors
 ///
-/// When the node has peers, when it runs, or when the new store cannot be written. The damaged store
-/// is unchanged then.
+/// Fails if the node has peers or is running, or if the new store cannot be written. The damaged
+/// store is then unchanged.
 pub fn salvage(path: &Path, others_are_lost: bool) -> Result<bool> {
-    let path = &std::path::absolute(path).context("the working directory is gone")?;
+    let path = &std::path::absolute(path).context("cannot determine the working directory")?;
     let Some(opening) = versions::open(path, false) else {
         eprintln!("mtad: {} is refused", path.display());
         return Ok(false);

@@ -23,7 +23,7 @@ impl Trial {
         fetch(&self.web, domain, "v1", self.server.port, authorities).await
     }
 
-    /// The result type and a part of the text.
+    /// Checks that the fetch fails with this result type and a message that contains `part`.
     async fn fails(&self, domain: &str, result: ResultType, part: &str) {
         let fault = self.fetch(domain).await.unwrap_err();
         assert_eq!(fault.result, result, "{fault}");
@@ -46,7 +46,7 @@ async fn a_policy_is_fetched_with_one_request() {
 }
 
 #[tokio::test]
-async fn what_is_no_policy_is_refused_and_no_redirect_is_followed() {
+async fn invalid_responses_are_rejected_and_redirects_are_not_followed() {
     use ResultType::{StsPolicyFetchError as Fetch, StsPolicyInvalid as Invalid};
     let trial = Trial::new().await;
     for status in ["301 Moved", "302 Found", "307 Temporary Redirect", "404 Not Found", "206 Part"]
@@ -71,7 +71,7 @@ async fn what_is_no_policy_is_refused_and_no_redirect_is_followed() {
 }
 
 #[tokio::test]
-async fn the_web_server_must_show_a_certificate_for_its_name() {
+async fn the_policy_host_must_present_a_valid_certificate() {
     let trial = Trial::new().await;
     trial.server.answers("200 OK", "text/plain", POLICY);
     trial.fails("bad.test", ResultType::StsWebpkiInvalid, "certificate").await;

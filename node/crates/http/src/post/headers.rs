@@ -1,5 +1,5 @@
-//! Files of further headers: one `Name: value` on each line. Empty lines, and those that begin with
-//! `#`, are skipped.
+//! Parser for files of extra HTTP headers, with one `Name: value` per line. Empty lines and lines
+//! that begin with `#` are skipped.
 
 use std::path::{Path, PathBuf};
 
@@ -8,50 +8,51 @@ use hyper::header::{
     TRANSFER_ENCODING,
 };
 
-/// Nobody wants to send more.
+/// Maximum size of a header file.
 const FILE_MAX_BYTES: usize = 64 << 10;
-/// What follows from the request and the connection.
+/// Headers that the client sets itself and that the file may not override.
 const OURS: [HeaderName; 5] =
     [CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, HOST, TRANSFER_ENCODING];
 
-/// Why a file of headers cannot be used.
+/// An error in a header file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeadersFault {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("{}: {why}", path.display())]
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         why: String,
     },
-    /// A line is no header.
+    /// A line is not a valid or permitted header.
     #[error("{}:{line}: {why}", path.display())]
     Line {
         /// The file.
         path: PathBuf,
         /// The line's number.
         line: usize,
-        /// What is wrong with it.
+        /// The problem with the line.
         why: String,
     },
 }
 
-/// Reads a file of headers.
+/// Reads a header file.
 ///
 /// # Errors
-/// When it cannot be read, or a line is no header that may be given.
+///
+/// Fails if the file cannot be read, or if a line is not a valid or permitted header.
 pub fn load(path: &Path) -> Result<HeaderMap, HeadersFault> {
     let unreadable = |why: String| HeadersFault::Unreadable { path: path.to_owned(), why };
     let text = std::fs::read_to_string(path).map_err(|error| unreadable(error.to_string()))?;
     if text.len() > FILE_MAX_BYTES {
-        return Err(unreadable("the file is too large for headers".to_owned()));
+        return Err(unreadable("the file is too large for a header file".to_owned()));
     }
     let wrong = |(line, why)| HeadersFault::Line { path: path.to_owned(), line, why };
     parse(&text).map_err(wrong)
 }
 
-/// An error has the number of its line. Values are not repeated: they may be secrets.
+/// Parses the headers. An error includes the line number but never a value, which may be a secret.
 fn parse(text: &str) -> Result<HeaderMap, (usize, String)> {
     let mut headers = HeaderMap::new();
     for (index, line) in text.lines().enumerate() {
@@ -63,15 +64,15 @@ fn parse(text: &str) -> Result<HeaderMap, (usize, String)> {
         let (name, value) =
             line.split_once(':').ok_or_else(|| wrong("`Name: value` is expected"))?;
         let name: HeaderName =
-            name.trim_end().parse().map_err(|_| wrong("this is no name of a header"))?;
+            name.trim_end().parse().map_err(|_| wrong("invalid header name"))?;
         if OURS.contains(&name) {
             return Err((
                 index + 1,
-                format!("{name} follows from the request and cannot be given"),
+                format!("{name} is set automatically and cannot be overridden"),
             ));
         }
         let value = HeaderValue::from_str(value.trim())
-            .map_err(|_| wrong("the value has characters that a header cannot have"))?;
+            .map_err(|_| wrong("the value contains characters that are not allowed in a header"))?;
         headers.append(name, value);
     }
     Ok(headers)
@@ -82,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_headers() {
+    fn each_line_is_parsed_as_a_header() {
         let text = "Authorization: Bearer a:b\n\n# for the proxy\r\nX-Tag:one\nx-tag: two\n";
         let headers = parse(text).unwrap();
         let all = |name: &str| headers.get_all(name).iter().collect::<Vec<_>>();
@@ -92,14 +93,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_with_its_line() {
+    fn errors_include_the_line_number() {
         for (text, line, why) in [
             ("A: b\nsecret", 2, "`Name: value` is expected"),
-            ("a b: c", 1, "this is no name of a header"),
-            (": c", 1, "this is no name of a header"),
-            ("\n\nA: \u{1}", 3, "the value has characters that a header cannot have"),
-            ("Host: x", 1, "host follows from the request and cannot be given"),
-            ("content-length: 1", 1, "content-length follows from the request and cannot be given"),
+            ("a b: c", 1, "invalid header name"),
+            (": c", 1, "invalid header name"),
+            ("\n\nA: \u{1}", 3, "the value contains characters that are not allowed in a header"),
+            ("Host: x", 1, "host is set automatically and cannot be overridden"),
+            ("content-length: 1", 1, "content-length is set automatically and cannot be overridden"),
         ] {
             assert_eq!(parse(text), Err((line, why.to_owned())), "{text}");
         }

@@ -1,4 +1,4 @@
-//! A connection that tells when something was read or written last.
+//! Idle timeout: a stream wrapper that records the time of the last read or write.
 
 use std::io;
 use std::pin::Pin;
@@ -10,13 +10,13 @@ use convoy_base::clock::{Instant, monotonic};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The connection.
+/// A stream that records its last activity.
 pub(super) struct Watched<S> {
     stream: S,
     last: Arc<Mutex<Instant>>,
 }
 
-/// What is known of it elsewhere.
+/// A handle for observing the stream's activity from outside.
 pub(super) struct Progress(Arc<Mutex<Instant>>);
 
 impl<S> Watched<S> {
@@ -34,7 +34,7 @@ impl<S> Watched<S> {
 }
 
 impl Progress {
-    /// Resolves when nothing has moved for `patience`.
+    /// Resolves when the stream has been idle for `idle_timeout`.
     pub(super) async fn ends(&self, patience: Duration) {
         loop {
             let end = *self.0.lock() + patience;
@@ -68,7 +68,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // With nothing to flush it is always ready: that is no progress.
+        // A flush with nothing to write is always ready, so it does not count as activity.
         Pin::new(&mut self.stream).poll_flush(context)
     }
 

@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 
 use super::*;
 
-/// The webhook of a configuration with these lines.
+/// Builds a webhook endpoint from a URL and further configuration lines.
 fn webhook(url: &str, lines: &str) -> Endpoint {
     let text = format!("<acct-file h.csv>\nhttp-webhook-url {url}\n{lines}\n</acct-file>\n");
     let config = Config::from_text(&text).unwrap();
@@ -20,14 +20,14 @@ fn post() -> Post {
     Post { media_type: "text/csv", key: "key-1".to_owned(), body }
 }
 
-/// Head in lower case, and content.
+/// Splits a request into its headers, in lower case, and its body.
 fn parts(request: &[u8]) -> (String, &[u8]) {
     let end = request.windows(4).position(|window| window == b"\r\n\r\n").unwrap();
     (String::from_utf8_lossy(&request[..end]).to_ascii_lowercase(), &request[end + 4..])
 }
 
 #[tokio::test]
-async fn what_is_posted_over_tls_arrives_as_configured() {
+async fn an_https_post_arrives_as_configured() {
     let server = WebServer::start(&["hook.test"]).await;
     server.answers("202 Accepted", "text/plain", "thanks");
     let directory = tempfile::tempdir().unwrap();
@@ -47,7 +47,7 @@ async fn what_is_posted_over_tls_arrives_as_configured() {
     );
     server.answers("500 Error", "text/plain", &"x".repeat(2 * TEXT_MAX));
     let reply = posting.post(&webhook(&url, &lines), post()).await.unwrap();
-    assert_eq!(reply.text, "x".repeat(TEXT_MAX), "the beginning of a long text is told");
+    assert_eq!(reply.text, "x".repeat(TEXT_MAX), "a long response body is truncated");
 
     let requests = server.requests.lock();
     let (head, content) = parts(&requests[0]);
@@ -68,14 +68,14 @@ async fn what_is_posted_over_tls_arrives_as_configured() {
 }
 
 #[tokio::test]
-async fn a_server_that_cannot_prove_itself_gets_nothing() {
+async fn nothing_is_sent_to_a_server_that_fails_verification() {
     let server = WebServer::start(&["hook.test"]).await;
     let authorities = server.authorities.display();
     let other = WebServer::start(&["hook.test"]).await;
     let posting = Posting::new(Arc::new(Names::default()));
     for (host, port, why) in [
         ("other.test", server.port, "the certificate is not for other.test but for hook.test"),
-        // Of an authority with the same name and another key.
+        // This certificate comes from a CA with the same name but a different key.
         ("hook.test", other.port, "signature cannot be verified"),
         ("gone.test", server.port, "gone.test: "),
     ] {
@@ -87,7 +87,8 @@ async fn a_server_that_cannot_prove_itself_gets_nothing() {
     assert!(server.requests.lock().is_empty() && other.requests.lock().is_empty());
 }
 
-/// Takes one request of any length byte by byte, and answers with `answer`, or never.
+/// Starts a server that reads one request byte by byte and then sends `answer`, or hangs if there
+/// is none.
 async fn slow_server(answer: Option<&'static str>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -106,7 +107,7 @@ async fn slow_server(answer: Option<&'static str>) -> u16 {
 }
 
 #[tokio::test]
-async fn a_server_is_waited_for_while_something_moves() {
+async fn the_timeout_applies_only_to_an_idle_server() {
     let posting = Posting::new(Arc::new(Names::default()));
     let to = async |answer| {
         let port = slow_server(answer).await;

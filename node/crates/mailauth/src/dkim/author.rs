@@ -1,24 +1,24 @@
-//! Whose message it is, by its own header.
+//! Extraction of the `From` and `Sender` addresses from a message header.
 
 use convoy_message::address::Address;
 use convoy_message::headers::Headers;
 
-/// The address of `Sender`, else the first one of `From` (RFC 5322 3.6.2): the one that answers for
-/// the message. None when neither has one.
+/// The address responsible for the message: that of `Sender`, or else the first one in `From` (RFC
+/// 5322 3.6.2). Returns `None` if neither field has an address.
 #[must_use]
 pub fn author(headers: &Headers<'_>) -> Option<Address> {
     let address = |name| headers.get(name).as_deref().and_then(first_address);
     address("sender").or_else(|| address("from"))
 }
 
-/// The first address of `From`, whoever sends for it.
+/// The first address in `From`, ignoring `Sender`.
 #[must_use]
 pub fn writer(headers: &Headers<'_>) -> Option<Address> {
     headers.get("from").as_deref().and_then(first_address)
 }
 
-/// The first address of a list of mailboxes: what stands between angle brackets, or all there is
-/// but comments (RFC 5322 3.4).
+/// The first address in a mailbox list: the text between angle brackets, or else all text outside
+/// comments (RFC 5322 3.4).
 fn first_address(value: &str) -> Option<Address> {
     let mut text = String::new();
     let (mut bracketed, mut quoted, mut escaped) = (false, false, false);
@@ -47,7 +47,7 @@ fn first_address(value: &str) -> Option<Address> {
                 bracketed = true;
                 text.clear();
             }
-            // The members of a group follow its name.
+            // Skip the display name of a group; its members follow the colon.
             ':' if !bracketed => text.clear(),
             '>' | ',' | ';' => break,
             _ => {
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sender_answers_before_the_author() {
+    fn sender_takes_precedence_over_from() {
         let author = |text: &str| author(&Headers::parse(text.as_bytes())).map(|a| a.to_string());
         let both = "From: a@x.example\r\nSender: S <s@y.example>\r\n\r\n";
         assert_eq!(author(both).as_deref(), Some("s@y.example"));

@@ -1,21 +1,21 @@
-//! The two forms in which header and body are signed (RFC 6376 3.4).
+//! DKIM canonicalisation of header and body: the `simple` and `relaxed` algorithms (RFC 6376 3.4).
 
 use aws_lc_rs::digest::{Context, SHA256};
 use memchr::memchr2;
 
 const LINE_END: &[u8] = b"\r\n";
 
-/// How a part of the message is normalised before it is signed.
+/// A canonicalisation algorithm: how the header or body is normalised before it is signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Canon {
-    /// As it stands, but for blank lines at the end of the body.
+    /// Leaves the text unchanged, except that blank lines at the end of the body are ignored.
     Simple,
-    /// Without regard to case of names, folding, and the amount of white space.
+    /// Ignores the case of field names, folding, and the amount of white space.
     Relaxed,
 }
 
 impl Canon {
-    /// As signatures name it.
+    /// The name used in the `c=` tag.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -25,17 +25,17 @@ impl Canon {
     }
 }
 
-/// What signatures need to know of a body.
+/// The hash and length of a canonicalised body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BodyHash {
     /// SHA-256 of the canonical form.
     pub hash: [u8; 32],
-    /// Its length.
+    /// Length of the canonical form.
     pub length_bytes: u64,
 }
 
 impl BodyHash {
-    /// Reads a body, which begins after the blank line that ends the header. Nothing is copied.
+    /// Hashes a body without copying it. `body` starts after the blank line that ends the header.
     #[must_use]
     pub fn of(canon: Canon, body: &[u8]) -> Self {
         let mut context = Context::new(&SHA256);
@@ -50,7 +50,7 @@ impl BodyHash {
     }
 }
 
-/// Gives the canonical form of a body in pieces.
+/// Passes the canonical form of a body to `emit`, in pieces.
 pub(super) fn canonical_body(canon: Canon, body: &[u8], mut give: impl FnMut(&[u8])) {
     match canon {
         Canon::Simple => {
@@ -62,8 +62,8 @@ pub(super) fn canonical_body(canon: Canon, body: &[u8], mut give: impl FnMut(&[u
             give(LINE_END);
         }
         Canon::Relaxed => {
-            // Lines of white space alone are blank lines once it is gone, so what ends the body is
-            // the last character that is neither.
+            // Lines with only white space become empty, and trailing empty lines are dropped, so
+            // the body ends at the last character that is neither white space nor a line break.
             let last = body.iter().rposition(|byte| !is_blank(*byte) && !b"\r\n".contains(byte));
             if let Some(last) = last {
                 with_single_blanks(&body[..=last], &mut give);
@@ -73,8 +73,8 @@ pub(super) fn canonical_body(canon: Canon, body: &[u8], mut give: impl FnMut(&[u
     }
 }
 
-/// Gives a text in which each run of white space is one blank, and none ends a line. It ends in
-/// another character.
+/// Emits `text` with each run of white space reduced to one space, or removed at the end of a line.
+/// `text` must not end in white space.
 fn with_single_blanks(text: &[u8], give: &mut impl FnMut(&[u8])) {
     let (mut given, mut at) = (0, 0);
     while let Some(found) = memchr2(b' ', b'\t', &text[at..]) {
@@ -82,7 +82,7 @@ fn with_single_blanks(text: &[u8], give: &mut impl FnMut(&[u8])) {
         at = start + text[start..].iter().take_while(|byte| is_blank(**byte)).count();
         let ends_line = text[at..].starts_with(LINE_END);
         if !ends_line && text[start..at] == *b" " {
-            // By far the most: it stays with the text around it.
+            // The common case: a single space needs no change and stays in the current piece.
             continue;
         }
         give(&text[given..start]);
@@ -94,8 +94,8 @@ fn with_single_blanks(text: &[u8], give: &mut impl FnMut(&[u8])) {
     give(&text[given..]);
 }
 
-/// Appends a field of the header without its line end. `whole` is the field as it stands; its name
-/// ends before byte `colon`.
+/// Appends a canonicalised header field without its final CRLF. `whole` is the raw field, and
+/// `colon` is the offset at which its name ends.
 pub(super) fn push_field(canon: Canon, whole: &[u8], colon: usize, to: &mut Vec<u8>) {
     if canon == Canon::Simple {
         to.extend_from_slice(whole.strip_suffix(LINE_END).unwrap_or(whole));
@@ -107,7 +107,7 @@ pub(super) fn push_field(canon: Canon, whole: &[u8], colon: usize, to: &mut Vec<
     let start = to.len();
     let mut after_blank = false;
     for byte in &whole[colon + 1..] {
-        // Line ends stand before white space only: they fold the field.
+        // A line break inside a field is a fold, so it counts as white space.
         if is_blank(*byte) || b"\r\n".contains(byte) {
             after_blank = true;
             continue;

@@ -1,4 +1,4 @@
-//! The field `DKIM-Signature`: which fields of the header it covers, and its text.
+//! Generation of the `DKIM-Signature` header field, including the choice of fields to sign.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -9,11 +9,12 @@ use super::canon::{BodyHash, Canon, push_field};
 use super::{Algorithm, Key, Unsignable};
 
 const NAME: &str = "DKIM-Signature";
-/// Characters of a line, unless a single word is longer.
+/// Maximum line length in characters, unless a single word is longer.
 const LINE_MAX: usize = 76;
 
-/// Fields that are always covered where they stand: those that RFC 6376 5.4.1 recommends, what tells
-/// how to read the body, and what receivers act on only when it is signed (RFC 8058 4, RFC 8460 5.3).
+/// Fields that are always signed if present: those that RFC 6376 5.4.1 recommends, the MIME fields
+/// that describe the body, and those that receivers act on only if they are signed (RFC 8058 4, RFC
+/// 8460 5.3).
 const ALWAYS: &[&str] = &[
     "from",
     "sender",
@@ -47,48 +48,49 @@ const ALWAYS: &[&str] = &[
     "tls-report-submitter",
 ];
 
-/// What a signature says, and what it covers besides the body.
+/// The tags of a signature, and the header fields that it covers.
 #[derive(Clone, Copy, Debug)]
 pub struct Terms<'a> {
-    /// How the key signs.
+    /// Tag `a`: the signing algorithm.
     pub algorithm: Algorithm,
-    /// Form of the header.
+    /// Header canonicalisation.
     pub headers_canon: Canon,
-    /// Form of the body.
+    /// Body canonicalisation.
     pub body_canon: Canon,
-    /// Tag `d`: whose key it is.
+    /// Tag `d`: the signing domain.
     pub domain: &'a str,
-    /// Tag `s`: which of that domain's keys.
+    /// Tag `s`: the selector, which identifies one of the domain's keys.
     pub selector: &'a str,
-    /// Tag `i`, `local@domain` or `@domain`: on whose behalf.
+    /// Tag `i`: the identity on whose behalf the message is signed, as `local@domain` or `@domain`.
     pub identity: Option<&'a str>,
-    /// Tag `q`: how the public key is found.
+    /// Tag `q`: the method for looking up the public key.
     pub query_method: Option<&'a str>,
-    /// Tag `t`: when it is signed.
+    /// Tag `t`: the signing time.
     pub at: Option<Timestamp>,
-    /// Tag `x`: from when on it is worth nothing.
+    /// Tag `x`: the expiry time.
     pub expires_at: Option<Timestamp>,
-    /// Tag `l`: text may be added to the body.
+    /// Whether to add tag `l`, the body length, which allows text to be appended to the body.
     pub limits_body: bool,
-    /// Fields to cover besides the usual ones.
+    /// Fields to sign in addition to the default ones.
     pub further_fields: &'a [String],
-    /// Fields to cover, of which no further one may be added.
+    /// Fields to oversign, so that adding another field of the same name breaks the signature.
     pub closed_fields: &'a [String],
 }
 
-/// A signature without its last value.
+/// A signature field that still lacks the value of `b=`.
 #[derive(Clone, Debug)]
 pub struct Draft {
     field: Folded,
-    /// What is signed: the covered fields, then this one.
+    /// The data to sign: the covered fields, followed by the signature field itself.
     data: Vec<u8>,
 }
 
-/// Writes a signature up to its last value.
+/// Writes a signature field up to the value of `b=`.
 ///
 /// # Errors
 ///
-/// When no signature of this message would be good.
+/// Fails if the message has no `From` field or a malformed header, since no signature could be
+/// valid.
 pub fn draft(
     terms: &Terms<'_>,
     body: &BodyHash,
@@ -106,7 +108,7 @@ pub fn draft(
         ALWAYS.iter().any(|known| same(known)) || lists.into_iter().flatten().any(|n| same(n))
     };
     let (mut names, mut data) = (Vec::new(), Vec::new());
-    // Verifiers take the fields of one name from the last one up (RFC 6376 5.4.2).
+    // Verifiers process fields of the same name from the bottom up (RFC 6376 5.4.2).
     for (whole, colon) in headers.fields().rev() {
         let name = str::from_utf8(&whole[..colon]).unwrap_or_default().trim_end();
         if covered(name) {
@@ -115,7 +117,7 @@ pub fn draft(
             data.extend_from_slice(b"\r\n");
         }
     }
-    // Named once more than they are there, they stand for a field that does not exist.
+    // Oversigning: listing a name once more than it occurs signs the absence of another such field.
     names.extend(terms.closed_fields.iter().map(String::as_str));
     let field = text(terms, body, &names);
     push_field(terms.headers_canon, field.text.as_bytes(), NAME.len(), &mut data);
@@ -123,11 +125,11 @@ pub fn draft(
 }
 
 impl Draft {
-    /// Gives the whole field with its line end.
+    /// Signs the draft and returns the complete field with its final CRLF.
     ///
     /// # Errors
     ///
-    /// When the key cannot be used.
+    /// Fails if the private-key operation fails.
     pub fn sign(self, key: &Key) -> Result<String, Unsignable> {
         let signature = key.sign(&self.data).ok_or(Unsignable::Failed)?;
         let mut field = self.field;
@@ -167,7 +169,7 @@ fn text(terms: &Terms<'_>, body: &BodyHash, names: &[&str]) -> Folded {
     field
 }
 
-/// A field of the header that is folded where its lines become long.
+/// A header field under construction, folded whenever a line would become too long.
 #[derive(Clone, Debug)]
 struct Folded {
     text: String,
@@ -175,7 +177,7 @@ struct Folded {
 }
 
 impl Folded {
-    /// Appends a word behind `blank`, or in a new line.
+    /// Appends a word after `separator`, or on a new line if it does not fit.
     fn put(&mut self, blank: &str, word: &str) {
         if self.column + blank.len() + word.len() > LINE_MAX {
             self.fold();
@@ -192,9 +194,9 @@ impl Folded {
         self.column = 1;
     }
 
-    /// Appends ASCII that may be broken anywhere.
+    /// Appends ASCII text that may be folded at any position.
     fn fill(&mut self, mut text: &str) {
-        // Some verifiers mind a fold right behind the tag.
+        // Some verifiers reject a fold directly after the tag name.
         let mut room = LINE_MAX.saturating_sub(self.column).max(1);
         while text.len() > room {
             let (line, rest) = text.split_at(room);
@@ -206,7 +208,8 @@ impl Folded {
     }
 }
 
-/// RFC 6376 2.11: what has a meaning in a list of tags, and all beyond ASCII, by its number.
+/// DKIM quoted-printable (RFC 6376 2.11): hex-encodes tag list delimiters and all bytes that are
+/// not printable ASCII.
 fn quoted_printable(text: &str) -> String {
     let plain = |byte: u8| matches!(byte, b'!'..=b'~') && !matches!(byte, b';' | b'=');
     let encode = |byte: u8| match plain(byte) {
@@ -216,7 +219,7 @@ fn quoted_printable(text: &str) -> String {
     text.bytes().map(encode).collect()
 }
 
-/// Can this be the name of a field in a signature?
+/// Whether `text` is valid as a field name in the `h=` tag.
 #[must_use]
 pub fn is_field_name(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|b| matches!(b, b'!'..=b'~') && !matches!(b, b':' | b';'))

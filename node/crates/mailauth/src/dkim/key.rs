@@ -1,4 +1,4 @@
-//! Private keys that sign mail.
+//! DKIM private keys: RSA and Ed25519.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::encoding::{AsDer as _, PublicKeyX509Der};
@@ -10,17 +10,17 @@ use rsa::traits::PublicKeyParts as _;
 use rustls_pki_types::PrivateKeyDer;
 use sha2::Sha256;
 
-/// How a signature is made.
+/// A DKIM signing algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Algorithm {
-    /// What every receiver verifies.
+    /// RSA with SHA-256, which all receivers support.
     RsaSha256,
-    /// Short keys and signatures (RFC 8463); many receivers do not know it.
+    /// Ed25519 (RFC 8463). Keys and signatures are short, but many receivers do not support it.
     Ed25519Sha256,
 }
 
 impl Algorithm {
-    /// As signatures name it.
+    /// The name used in the `a=` tag.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -30,20 +30,20 @@ impl Algorithm {
     }
 }
 
-/// This is no key that can sign mail.
+/// The key's type or size is not usable for DKIM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not an RSA key of at least 1024 bits, nor an Ed25519 key")]
 pub struct Refused;
 
 enum Pair {
     Rsa(RsaKeyPair),
-    /// Below 2048 bits, which the usual library does not sign with: keys that are in the DNS of
-    /// customers for years.
+    /// An RSA key below 2048 bits, which the main crypto library refuses to sign with. Customers
+    /// have had such keys in their DNS for years.
     ShortRsa(Box<rsa::PrivateKey>),
     Ed25519(Ed25519KeyPair),
 }
 
-/// A private key that signs mail.
+/// A DKIM private key.
 pub struct Key(Pair);
 
 /// Never prints the key.
@@ -54,11 +54,11 @@ impl std::fmt::Debug for Key {
 }
 
 impl Key {
-    /// Takes a key in one of its usual forms.
+    /// Parses a PKCS#1 or PKCS#8 private key.
     ///
     /// # Errors
     ///
-    /// When it cannot sign mail.
+    /// Fails unless it is an RSA key of at least 1024 bits or an Ed25519 key.
     pub fn new(key: &PrivateKeyDer<'_>) -> Result<Self, Refused> {
         let pair = match key {
             PrivateKeyDer::Pkcs1(der) => {
@@ -74,13 +74,14 @@ impl Key {
                 let other = || ed25519().map(Pair::Ed25519).or_else(|| short().map(short_rsa));
                 rsa.or_else(other)
             }
-            // Elliptic curves have no place in DKIM but for Ed25519, which is never in this form.
+            // SEC1 holds elliptic curve keys. The only curve in DKIM is Ed25519, which never uses
+            // that format.
             _ => None,
         };
         pair.map(Self).ok_or(Refused)
     }
 
-    /// How it signs.
+    /// The signing algorithm for this key.
     #[must_use]
     pub const fn algorithm(&self) -> Algorithm {
         match &self.0 {
@@ -89,7 +90,7 @@ impl Key {
         }
     }
 
-    /// Its size.
+    /// The key size in bits.
     #[must_use]
     pub fn bits(&self) -> usize {
         match &self.0 {
@@ -99,8 +100,8 @@ impl Key {
         }
     }
 
-    /// The public half as the tag `p` of its DNS record has it (RFC 6376 3.6.1, RFC 8463 4), before
-    /// it is put into Base64. None if the library does not tell.
+    /// The public key as published in the `p=` tag of the DNS record (RFC 6376 3.6.1, RFC 8463 4),
+    /// before Base64 encoding. Returns `None` if the crypto library cannot export it.
     #[must_use]
     pub fn public(&self) -> Option<Vec<u8>> {
         match &self.0 {
@@ -131,7 +132,7 @@ impl Key {
     }
 }
 
-/// Verifiers refuse what is shorter than 1024 bits (RFC 8301 3.2).
+/// Verifiers reject RSA keys shorter than 1024 bits (RFC 8301 3.2).
 fn is_long_enough(key: &rsa::PrivateKey) -> bool {
     key.size() * 8 >= 1024
 }

@@ -1,14 +1,14 @@
-//! The DNS record by which receivers verify (RFC 6376 3.6.1).
+//! DKIM key records in the DNS (RFC 6376 3.6.1): generating them and checking published ones.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::{Algorithm, Key};
 
-/// DER around the bare form of an RSA key is no longer than this.
+/// Upper bound on the size of the `SubjectPublicKeyInfo` wrapper around a bare RSA public key.
 const FRAME_BYTES: usize = 32;
 
-/// The record that belongs to a key.
+/// The text of the DNS record to publish for a key.
 #[must_use]
 pub fn record(key: &Key) -> String {
     let public = STANDARD.encode(key.public().unwrap_or_default());
@@ -22,20 +22,22 @@ const fn kind(key: &Key) -> &'static str {
     }
 }
 
-/// The tags of a record or signature with their values, which have no white space (RFC 6376 3.2).
+/// Parses the tag list of a record or signature, removing white space from the values (RFC 6376
+/// 3.2).
 pub(super) fn tags(text: &str) -> Vec<(&str, String)> {
     let tags = text.split(';').filter_map(|tag| tag.split_once('='));
     tags.map(|(name, value)| (name.trim(), value.split_whitespace().collect())).collect()
 }
 
-/// What keeps receivers from verifying by the records that are published for a key. One that signs
-/// TLS reports may be declared for these alone (RFC 8460 3).
+/// Lists the problems that would stop receivers from verifying signatures of `key` with the
+/// `published` records. A key that signs TLS reports may be restricted to that service (RFC 8460
+/// 3).
 #[must_use]
 pub fn faults(key: &Key, published: &[String], signs_reports: bool) -> Vec<String> {
     let record = match published {
         [] => return vec!["there is no such record".to_owned()],
         [record] => record,
-        more => return vec![format!("there are {} records, and receivers take any", more.len())],
+        more => return vec![format!("there are {} records, and receivers may use any of them", more.len())],
     };
     let tags = tags(record);
     let tag = |name: &'static str| {
@@ -53,18 +55,18 @@ pub fn faults(key: &Key, published: &[String], signs_reports: bool) -> Vec<Strin
     };
     let value = tag("p");
     let public = key.public().unwrap_or_default();
-    // Some leave the frame away, which receivers take for RSA.
+    // Some domains publish a bare RSA key without the wrapper, which receivers accept.
     let same =
         |found: Vec<u8>| public.ends_with(&found) && found.len() + FRAME_BYTES > public.len();
     let is_ours = value.and_then(|text| STANDARD.decode(text).ok()).is_some_and(same);
-    check(tag("v").is_none_or(|version| version == "DKIM1"), "it does not begin with v=DKIM1");
+    check(tag("v").is_none_or(|version| version == "DKIM1"), "the record does not begin with v=DKIM1");
     check(value != Some(""), "the key is revoked: p is empty");
-    check(value == Some("") || is_ours, "it belongs to another key");
-    check(tag("k").unwrap_or("rsa") == kind(key), "k names another kind of key");
-    check(lists("h", &["sha256"]), "h does not allow sha256");
+    check(value == Some("") || is_ours, "the published key does not match the private key");
+    check(tag("k").unwrap_or("rsa") == kind(key), "the k= tag names a different key type");
+    check(lists("h", &["sha256"]), "the h= tag does not allow sha256");
     let allows_mail = lists("s", &["*", "email"]) || signs_reports && lists("s", &["tlsrpt"]);
-    check(allows_mail, "s does not allow mail");
+    check(allows_mail, "the s= tag does not allow email");
     let is_test = tag("t").is_some_and(|flags| flags.split(':').any(|flag| flag == "y"));
-    check(!is_test, "t=y says that this is a test: a good signature counts for nothing");
+    check(!is_test, "t=y marks the key as in testing, so receivers ignore valid signatures");
     faults
 }

@@ -1,4 +1,5 @@
-//! Canonicalisation by the examples of RFC 6376, signatures by those of RFC 8463.
+//! Tests of canonicalisation against the examples in RFC 6376, and of signatures against those in
+//! RFC 8463.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -18,7 +19,7 @@ fn body(canon: Canon, text: &str) -> String {
 }
 
 #[test]
-fn bodies_in_both_forms() {
+fn simple_and_relaxed_body_canonicalisation() {
     for (text, simple, relaxed) in [
         // RFC 6376 3.4.5.
         (" C \r\nD \t E \r\n\r\n\r\n", " C \r\nD \t E \r\n", " C\r\nD E\r\n"),
@@ -44,7 +45,7 @@ fn bodies_in_both_forms() {
 }
 
 #[test]
-fn the_hashes_of_empty_bodies_are_those_of_the_standard() {
+fn empty_body_hashes_match_the_rfc() {
     for (canon, hash, length_bytes) in [
         (Canon::Simple, "frcCV1k9oG9oKj3dpUqdJg1PxRT2RSN/XKdLCPjaYaY=", 2),
         (Canon::Relaxed, "47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=", 0),
@@ -57,7 +58,7 @@ fn the_hashes_of_empty_bodies_are_those_of_the_standard() {
     }
 }
 
-/// The relaxed form as the standard tells it, line by line.
+/// Reference implementation of relaxed body canonicalisation, line by line as the RFC describes it.
 fn relaxed_by_lines(text: &str) -> String {
     let mut lines: Vec<String> = Vec::new();
     for line in text.split("\r\n") {
@@ -77,7 +78,7 @@ fn relaxed_by_lines(text: &str) -> String {
 
 proptest! {
     #[test]
-    fn relaxed_bodies_are_what_the_standard_tells(parts in prop::collection::vec(
+    fn relaxed_bodies_match_the_reference_implementation(parts in prop::collection::vec(
         prop::sample::select(vec![" ", "  ", "\t", "a", "bc", ".", "\r\n", "\r\n\r\n"]), 0..40)) {
         let text = parts.concat();
         prop_assert_eq!(body(Canon::Relaxed, &text), relaxed_by_lines(&text));
@@ -85,7 +86,7 @@ proptest! {
 }
 
 #[test]
-fn fields_in_both_forms() {
+fn simple_and_relaxed_header_canonicalisation() {
     for (field, relaxed) in [
         // RFC 6376 3.4.5.
         ("A: X\r\n", "a:X"),
@@ -133,7 +134,7 @@ fn rsa_key() -> Key {
 }
 
 fn ed25519_key() -> Key {
-    // What PKCS#8 puts before the 32 bytes of such a key (RFC 8410 7).
+    // The PKCS#8 prefix for a 32-byte Ed25519 key (RFC 8410 7).
     let mut der = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20".to_vec();
     der.extend(STANDARD.decode(ED25519_SEED).unwrap());
     Key::new(&PrivateKeyDer::from(PrivatePkcs8KeyDer::from(der))).unwrap()
@@ -146,9 +147,10 @@ const MESSAGE: &str = "From: Joe SixPack <joe@football.example.com>\r\n\
     Message-ID: <20030712040037.46341.5F8J@football.example.com>\r\n\r\n\
     Hi.\r\n\r\nWe lost the game.  Are you hungry yet?\r\n\r\nJoe.\r\n";
 
-/// RFC 8463 A.3: the fields without their last value, the keys, and that value.
+/// Test vectors from RFC 8463 A.3: the signature fields without the value of `b=`, the keys, and
+/// the expected values.
 #[test]
-fn the_signatures_of_the_standard_come_out() {
+fn signing_reproduces_the_rfc_test_vectors() {
     let ed25519 = "DKIM-Signature: v=1; a=ed25519-sha256; c=relaxed/relaxed;\r\n \
         d=football.example.com; i=@football.example.com;\r\n \
         q=dns/txt; s=brisbane; t=1528637909; h=from : to :\r\n \
@@ -191,7 +193,7 @@ fn the_signatures_of_the_standard_come_out() {
 }
 
 #[test]
-fn keys_that_cannot_sign_mail_are_refused() {
+fn unsupported_keys_are_rejected() {
     let short = pem::parse(RSA_KEY).unwrap().into_contents();
     let cut = PrivatePkcs1KeyDer::from(short[..short.len() - 9].to_vec());
     assert_eq!(Key::new(&PrivateKeyDer::from(cut)).unwrap_err(), Refused);
@@ -218,7 +220,7 @@ fn terms<'a>(further: &'a [String], closed: &'a [String]) -> Terms<'a> {
     }
 }
 
-/// The value of a tag of a signature, without white space.
+/// The value of a signature tag, with white space removed.
 fn tag(field: &str, name: &str) -> Option<String> {
     let plain: String = field.split_once(':').unwrap().1.split_whitespace().collect();
     let value = |tag: &str| Some(tag.split_once('=').filter(|(n, _)| *n == name)?.1.to_owned());
@@ -232,7 +234,7 @@ fn signed(terms: &Terms<'_>, message: &str) -> Result<String, Unsignable> {
 }
 
 #[test]
-fn covered_fields_are_named_as_often_as_they_stand_and_closed_ones_once_more() {
+fn fields_are_listed_once_per_occurrence_and_once_more_if_oversigned() {
     let list = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
     let message = "Received: x\r\nX-A: 1\r\nTo: a\r\nFrom: b@c.example\r\nTo: d\r\nX-B: 2\r\n\r\n";
     for (further, closed, names) in [
@@ -246,7 +248,7 @@ fn covered_fields_are_named_as_often_as_they_stand_and_closed_ones_once_more() {
 }
 
 #[test]
-fn tags_say_what_was_asked_for() {
+fn tags_reflect_the_options() {
     let message = "From: b@c.example\r\n\r\nabc\r\n\r\n";
     let plain = signed(&terms(&[], &[]), message).unwrap();
     for (name, value) in [
@@ -296,7 +298,7 @@ fn lines_are_short_and_folded() {
 }
 
 #[test]
-fn messages_that_verifiers_would_refuse_stay_unsigned() {
+fn messages_that_verifiers_would_reject_are_not_signed() {
     for (message, expected) in [
         ("Subject: x\r\n\r\n", Unsignable::NoFrom),
         ("no header\r\n", Unsignable::NoFrom),
@@ -308,7 +310,7 @@ fn messages_that_verifiers_would_refuse_stay_unsigned() {
 }
 
 #[test]
-fn records_that_receivers_cannot_verify_by_are_found_out() {
+fn problems_in_key_records_are_detected() {
     let key = ed25519_key();
     let good = record(&key);
     assert_eq!(good, format!("v=DKIM1; k=ed25519; p={ED25519_PUBLIC}"));
@@ -319,23 +321,23 @@ fn records_that_receivers_cannot_verify_by_are_found_out() {
     for (records, expected) in [
         (vec![good.clone()], &[][..]),
         (vec![], &["there is no such record"]),
-        (vec![good.clone(), good.clone()], &["there are 2 records, and receivers take any"]),
+        (vec![good.clone(), good.clone()], &["there are 2 records, and receivers may use any of them"]),
         (vec!["v=DKIM1; k=ed25519; p=".to_owned()], &["the key is revoked: p is empty"]),
-        (vec![record(&rsa_key())], &["it belongs to another key", "k names another kind of key"]),
+        (vec![record(&rsa_key())], &["the published key does not match the private key", "the k= tag names a different key type"]),
         (
             vec![good.replace("DKIM1;", "DKIM2; h=sha1; s=tlsrpt; t=s:y;")],
             &[
-                "it does not begin with v=DKIM1",
-                "h does not allow sha256",
-                "s does not allow mail",
-                "t=y says that this is a test: a good signature counts for nothing",
+                "the record does not begin with v=DKIM1",
+                "the h= tag does not allow sha256",
+                "the s= tag does not allow email",
+                "t=y marks the key as in testing, so receivers ignore valid signatures",
             ],
         ),
     ] {
         assert_eq!(faults(&key, &records, false), expected, "{records:?}");
     }
     let reports = [good.replace("DKIM1;", "DKIM1; s=tlsrpt;")];
-    assert_eq!(faults(&key, &reports, false), ["s does not allow mail"]);
+    assert_eq!(faults(&key, &reports, false), ["the s= tag does not allow email"]);
     assert!(faults(&key, &reports, true).is_empty());
 }
 
@@ -358,7 +360,8 @@ fn doubly_signed() -> String {
     field("ed25519-sha256", "brisbane", ed25519) + &field("rsa-sha256", "test", rsa) + MESSAGE
 }
 
-/// What is judged of each signature, by the keys of the standard or by one other record.
+/// Verifies each signature against the RFC's keys, or against the key record `other` if one is
+/// given.
 fn judged(message: &str, other: Option<&str>) -> Vec<(Verdict, String)> {
     let headers = Headers::parse(message.as_bytes());
     let keys = |signature: Signature| {
@@ -376,7 +379,7 @@ fn judged(message: &str, other: Option<&str>) -> Vec<(Verdict, String)> {
 }
 
 #[test]
-fn the_signatures_of_the_standard_are_good() {
+fn the_rfc_test_vectors_verify() {
     let message = doubly_signed();
     let headers = Headers::parse(message.as_bytes());
     let found = signatures(&headers);
@@ -392,14 +395,14 @@ fn the_signatures_of_the_standard_are_good() {
 }
 
 #[test]
-fn changed_messages_and_unfit_keys_are_found_out() {
+fn modified_messages_and_unsuitable_keys_fail_verification() {
     let message = doubly_signed();
     let header = "the signature does not fit header and key";
     for (old, new, verdict, reason) in [
         ("hungry yet", "thirsty yet", Verdict::Fail, "the body was changed"),
         ("dinner ready", "lunch ready", Verdict::Fail, header),
         ("Suzie Q <", "Suzie <", Verdict::Fail, header),
-        // A field that is named twice may not be added.
+        // `Subject` is oversigned, so adding another one breaks the signature.
         ("To: ", "Subject: x\r\nTo: ", Verdict::Fail, header),
         (
             "t=1528637909;",
@@ -444,14 +447,14 @@ fn changed_messages_and_unfit_keys_are_found_out() {
 }
 
 #[test]
-fn a_field_that_is_too_long_is_no_signature() {
+fn an_oversized_signature_field_is_not_parsed() {
     let tags: String = (0..5_000).map(|n| format!("t{n}=;")).collect();
     let message = format!("DKIM-Signature: {tags}\r\nFrom: a@b.example\r\n\r\nx\r\n");
     assert_eq!(judged(&message, None), [(Verdict::Neutral, "it is too long".to_owned())]);
 }
 
 #[test]
-fn what_is_signed_here_is_good_there() {
+fn signed_messages_pass_verification() {
     let message = "To: a\r\nFrom:  b@c.example\r\nto: \r\n d\r\n\r\nx  y \r\n\r\n \r\n";
     for canon in [Canon::Simple, Canon::Relaxed] {
         for limits_body in [false, true] {
@@ -474,7 +477,7 @@ fn what_is_signed_here_is_good_there() {
 }
 
 #[test]
-fn only_so_many_signatures_are_looked_at() {
+fn the_number_of_verified_signatures_is_limited() {
     let message = "DKIM-Signature: v=1\r\n".repeat(50) + MESSAGE;
     let found = judged(&message, None);
     assert_eq!(found, vec![(Verdict::Neutral, "no tag a".to_owned()); 8]);

@@ -1,5 +1,5 @@
-//! Signatures that others made (RFC 6376 6), by the algorithms that still mean something (RFC 8301,
-//! RFC 8463).
+//! DKIM verification (RFC 6376 6), limited to the algorithms that are still considered secure (RFC
+//! 8301, RFC 8463).
 
 use std::collections::{HashMap, HashSet};
 
@@ -18,31 +18,31 @@ use super::{Algorithm, is_field_name};
 use crate::auth_results::{Judgement, Verdict};
 
 const NAME: &str = "DKIM-Signature";
-/// Signatures of a message that are looked at. Mail that went through lists and forwarders has three
-/// or four.
+/// Maximum number of signatures to verify per message. Mail that has passed through lists and
+/// forwarders has three or four.
 const SIGNATURES_MAX: usize = 8;
-/// Characters of a signature by which readers tell it from others (RFC 6008).
+/// Number of leading characters of `b=` that identify a signature in `header.b` (RFC 6008).
 const SHOWN_CHARS: usize = 8;
 
-/// The texts where the key of a signature should stand, or why they are not known.
+/// The TXT records found for a signature's key, or the result to report if the lookup failed.
 pub type Keys = Result<Vec<String>, Judgement>;
 
-/// A signature as its field has it.
+/// A parsed `DKIM-Signature` field.
 #[derive(Clone, Debug)]
 pub struct Signature {
-    /// Its field, counted from the top of the header.
+    /// Index of the field, counted from the top of the header.
     at: usize,
-    /// Tag `d`: who answers for the message. Empty when it cannot be read.
+    /// Tag `d`: the signing domain. Empty if it is missing or invalid.
     pub domain: String,
-    /// Tag `s`: by which of its keys.
+    /// Tag `s`: the selector.
     pub selector: String,
-    /// The start of tag `b`.
+    /// The first characters of tag `b`, which identify the signature in `Authentication-Results`.
     pub shown: String,
-    /// What it covers, or why it is worth nothing whatever the key is.
+    /// The validated tags, or the reason why the signature is invalid regardless of the key.
     claim: Result<Claim, Judgement>,
 }
 
-/// What a signature says that it proves.
+/// The validated tags of a signature.
 #[derive(Clone, Debug)]
 struct Claim {
     algorithm: Algorithm,
@@ -50,19 +50,20 @@ struct Claim {
     body_canon: Canon,
     /// Domain of tag `i`.
     identity: String,
-    /// Names of covered fields, in lower case.
+    /// Names of the signed header fields, in lower case.
     fields: Vec<String>,
     body_hash: Vec<u8>,
-    /// Octets of the canonical body that are covered, if not all.
+    /// Tag `l`: the number of bytes of the canonical body that are signed. `None` means all.
     limit_bytes: Option<u64>,
     expires_at_s: Option<u64>,
     signature: Vec<u8>,
 }
 
-/// A longer field is no signature: the longest keys and lists of fields need a few thousand bytes.
+/// Maximum size of a signature field. Even the longest keys and field lists need only a few
+/// thousand bytes.
 const FIELD_MAX_BYTES: usize = 16 << 10;
 
-/// The signatures of a message, from the top.
+/// Parses the signatures of a message, from the top of the header.
 #[must_use]
 pub fn signatures(headers: &Headers<'_>) -> Vec<Signature> {
     let is_signature = |whole: &[u8], colon: usize| {
@@ -95,7 +96,8 @@ impl Signature {
         Self { at, domain: own("d").to_ascii_lowercase(), selector: own("s"), shown, claim }
     }
 
-    /// Where the DNS has its key; none when no key can make it good.
+    /// The DNS name of the key record. Returns `None` if the signature is invalid regardless of the
+    /// key.
     #[must_use]
     pub fn record_name(&self) -> Option<String> {
         let is_readable = self.claim.is_ok();
@@ -116,7 +118,7 @@ impl Claim {
             let number = value(name).map(str::parse::<u64>).transpose();
             number.map_err(|_| unclear(&format!("tag {name} is no number")))
         };
-        // One of two equal tags would be believed here, and the other one elsewhere.
+        // Reject duplicate tags: another verifier might use the other value.
         let mut names = HashSet::new();
         if !tags.iter().all(|(name, _)| names.insert(*name)) {
             return Err(unclear("a tag stands twice"));
@@ -166,8 +168,8 @@ impl Claim {
         })
     }
 
-    /// What was signed of the header: the covered fields, from the last one of each name up, then the
-    /// signature's own field without its last value (RFC 6376 3.7, 5.4.2).
+    /// Builds the signed header data: the covered fields, bottom-up for each name, then the
+    /// signature field itself without the value of `b=` (RFC 6376 3.7, 5.4.2).
     fn signed_header(&self, headers: &Headers<'_>, own: usize) -> Vec<u8> {
         let mut places: HashMap<&str, Vec<(&[u8], usize)>> = HashMap::new();
         for name in &self.fields {
@@ -195,7 +197,7 @@ impl Claim {
     }
 }
 
-/// Judges signatures. `body` begins behind the blank line.
+/// Verifies signatures and returns one result for each. `body` starts after the blank line.
 #[must_use]
 pub fn verify(
     headers: &Headers<'_>,
@@ -211,7 +213,8 @@ pub fn verify(
     signatures.iter().map(verdict).collect()
 }
 
-/// Hashes of a body, by its canonical form and how much of that is hashed; none when it is shorter.
+/// Cache of body hashes, keyed by canonicalisation and length limit. The hash is `None` if the body
+/// is shorter than the limit.
 type Hashes = Vec<((Canon, Option<u64>), Option<Vec<u8>>)>;
 
 fn judge(
@@ -224,7 +227,8 @@ fn judge(
 ) -> Result<(), Judgement> {
     let claim = signature.claim.as_ref().map_err(Clone::clone)?;
     let bad = |why: &str| Judgement::new(Verdict::Fail, why);
-    // Others may take something else for the header than what is signed.
+    // If the header is malformed, other software may see different fields from those that were
+    // signed.
     if !headers.is_complete() {
         return Err(Judgement::new(Verdict::PermError, "the header is malformed"));
     }
@@ -258,7 +262,8 @@ fn judge(
     verified.map_err(|_| bad("the signature does not fit header and key"))
 }
 
-/// SHA-256 of a body in its canonical form, up to a length. None when it is shorter than that.
+/// SHA-256 of the canonical body, up to `limit_bytes`. Returns `None` if the body is shorter than
+/// the limit.
 fn body_hash(canon: Canon, body: &[u8], limit_bytes: Option<u64>) -> Option<Vec<u8>> {
     let mut context = Context::new(&SHA256);
     let mut left = limit_bytes.unwrap_or(u64::MAX);
@@ -271,7 +276,7 @@ fn body_hash(canon: Canon, body: &[u8], limit_bytes: Option<u64>) -> Option<Vec<
     is_whole.then(|| context.finish().as_ref().to_vec())
 }
 
-/// The key of the first record that is one (RFC 6376 3.6.1).
+/// Extracts the public key from the first TXT record that has a `p=` tag (RFC 6376 3.6.1).
 fn public_key(texts: &[String], claim: &Claim, domain: &str) -> Result<Vec<u8>, &'static str> {
     let mut records = texts.iter().map(|text| tags(text));
     let tags = records.find(|tags| tags.iter().any(|tag| tag.0 == "p")).ok_or("there is no key")?;
@@ -301,7 +306,7 @@ fn public_key(texts: &[String], claim: &Claim, domain: &str) -> Result<Vec<u8>, 
     }
 }
 
-/// Header and body: `simple` where nothing is said.
+/// Parses tag `c` into header and body canonicalisation. Both default to `simple`.
 fn canons(tag: Option<&str>) -> Option<(Canon, Canon)> {
     let canon = |name: &str| match name {
         "simple" => Some(Canon::Simple),
@@ -313,7 +318,7 @@ fn canons(tag: Option<&str>) -> Option<(Canon, Canon)> {
     Some((canon(header)?, canon(body)?))
 }
 
-/// A field without the value of its tag `b`, and without its line end.
+/// Returns the field without the value of its `b=` tag and without its final CRLF.
 fn without_signature(whole: &[u8], colon: usize) -> Vec<u8> {
     let whole = whole.strip_suffix(b"\r\n").unwrap_or(whole);
     let mut field = whole[..=colon].to_vec();
@@ -328,7 +333,7 @@ fn without_signature(whole: &[u8], colon: usize) -> Vec<u8> {
     field
 }
 
-/// It becomes part of a question to the DNS, and of the header.
+/// Whether a domain or selector is safe to use in a DNS query and in a header field.
 fn is_name(text: &str) -> bool {
     let letter = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     !text.is_empty() && text.len() <= 253 && text.bytes().all(letter)

@@ -1,13 +1,13 @@
-//! Names in policies, and the macros in them (RFC 7208 7).
+//! SPF macro expansion and domain specifications (RFC 7208 7).
 
 use std::net::IpAddr;
 
 use super::Facts;
 
-/// Octets of a domain name without its final dot.
+/// Maximum length of a domain name in bytes, without its final dot.
 const NAME_MAX: usize = 253;
 
-/// A name that may depend on who sends.
+/// A domain specification, which may contain macros.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Spec(Vec<Piece>);
 
@@ -21,12 +21,12 @@ enum Piece {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Macro {
     letter: Letter,
-    /// How many parts on the right stay.
+    /// The number of right-hand parts to keep.
     parts: usize,
     reversed: bool,
-    /// What divides the parts.
+    /// The characters that split the value into parts.
     delimiters: String,
-    /// What has a meaning in URLs is written by its number.
+    /// Whether the expansion is URL-encoded (an upper-case macro letter).
     escaped: bool,
 }
 
@@ -43,7 +43,7 @@ enum Letter {
 }
 
 impl Spec {
-    /// Reads a text with macros.
+    /// Parses a macro string.
     pub(super) fn text(text: &str) -> Option<Self> {
         let (mut pieces, mut plain, mut rest) = (Vec::new(), String::new(), text.chars());
         while let Some(c) = rest.next() {
@@ -72,7 +72,7 @@ impl Spec {
         Some(Self(pieces))
     }
 
-    /// Reads a name: it ends in a macro, or in a top-level domain.
+    /// Parses a domain specification, which must end in a macro or a top-level label.
     pub(super) fn domain(text: &str) -> Option<Self> {
         let spec = Self::text(text)?;
         let is_name = match spec.0.last()? {
@@ -85,8 +85,8 @@ impl Spec {
         is_name.then_some(spec)
     }
 
-    /// The name that it is for this sender, in the policy of `domain`. What makes it too long is
-    /// left out from the left, label by label.
+    /// Expands the macros for this sender within the policy of `domain`. If the name is too long,
+    /// labels are removed from the left.
     pub(super) fn expand(&self, facts: &Facts, domain: &str) -> String {
         let mut name = String::new();
         for piece in &self.0 {
@@ -124,13 +124,13 @@ impl Macro {
             'p' => Letter::ClientName,
             'v' => Letter::Family,
             'h' => Letter::Helo,
-            // c, r and t are for explanations.
+            // The letters c, r and t are allowed only in explanations.
             _ => return None,
         };
         let rest = &inside[1..];
         let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
         let (number, rest) = rest.split_at(digits);
-        // More digits than fit are more parts than there are.
+        // A number that overflows exceeds the number of parts, so it keeps all of them.
         let parts =
             if number.is_empty() { usize::MAX } else { number.parse().unwrap_or(usize::MAX) };
         let after = rest.strip_prefix(['r', 'R']);
@@ -175,7 +175,7 @@ impl Macro {
     }
 }
 
-/// An address with dots between its parts: the digits of an IPv6 address.
+/// Formats an address for `%{i}`: dotted quad for IPv4, dot-separated nibbles for IPv6.
 fn dotted(address: IpAddr) -> String {
     match address {
         IpAddr::V4(v4) => v4.to_string(),

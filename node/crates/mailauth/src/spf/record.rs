@@ -1,4 +1,4 @@
-//! Policies as domains publish them (RFC 7208 4.5, 4.6.1, 5, 6, 12).
+//! Parser for SPF records (RFC 7208 4.5, 4.6.1, 5, 6, 12).
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -8,38 +8,38 @@ use super::Spec;
 use crate::auth_results::Verdict;
 
 const VERSION: &str = "v=spf1";
-/// Characters of a term that a message shows.
+/// Maximum number of characters of an invalid term to quote in an error message.
 const SHOWN_CHARS: usize = 60;
 
-/// Why a policy cannot be used.
+/// An error in a published SPF policy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Fault {
-    /// Nobody knows which one counts.
+    /// The domain has more than one SPF record.
     #[error("there is more than one policy")]
     Several,
-    /// A term is no term.
+    /// A term has a syntax error.
     #[error("there is no sense in \"{0}\"")]
     Term(String),
 }
 
-/// A published policy.
+/// A parsed SPF record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Policy {
-    /// Looked at in this order; the first match counts.
+    /// The directives in evaluation order. The first match decides.
     pub(super) directives: Vec<Directive>,
-    /// Whose policy counts when nothing matches.
+    /// The domain whose policy applies if nothing matches (`redirect=`).
     pub(super) redirect: Option<Spec>,
     is_explained: bool,
 }
 
-/// A term of a policy.
+/// A mechanism with its qualifier.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Directive {
     pub(super) qualifier: Qualifier,
     pub(super) mechanism: Mechanism,
 }
 
-/// What a match means.
+/// The result that a matching mechanism gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Qualifier {
     /// `+`, or nothing.
@@ -63,7 +63,7 @@ impl Qualifier {
     }
 }
 
-/// Who matches. Where no domain is named, it is that of the policy.
+/// An SPF mechanism. If it names no domain, the domain of the current policy is used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Mechanism {
     /// `all`
@@ -82,7 +82,7 @@ pub(super) enum Mechanism {
     Include(Spec),
 }
 
-/// How many leading bits of an address count.
+/// CIDR prefix lengths for IPv4 and IPv6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Prefixes {
     pub(super) v4: u8,
@@ -90,11 +90,12 @@ pub(super) struct Prefixes {
 }
 
 impl Policy {
-    /// Finds the policy among the texts of a domain; most texts are something else.
+    /// Finds and parses the SPF record among a domain's TXT records, most of which have other
+    /// purposes.
     ///
     /// # Errors
     ///
-    /// When there is one that cannot be used.
+    /// Fails if there are several SPF records or the record has a syntax error.
     pub(super) fn among(texts: &[String]) -> Result<Option<Self>, Fault> {
         let mut policies = texts.iter().filter_map(|text| terms(text));
         match (policies.next(), policies.next()) {
@@ -138,13 +139,13 @@ impl Policy {
             let is_first = !std::mem::replace(&mut self.is_explained, true);
             is_first.then_some(())
         } else {
-            // What is not known may come with later versions.
+            // Unknown modifiers are ignored, since later versions may define them.
             Spec::text(value).map(drop)
         }
     }
 }
 
-/// What follows the version, in a text that is a policy.
+/// The text after `v=spf1`, or `None` if this is not an SPF record.
 fn terms(text: &str) -> Option<&str> {
     let (version, terms) = text.split_at_checked(VERSION.len())?;
     let is_policy = version.eq_ignore_ascii_case(VERSION);

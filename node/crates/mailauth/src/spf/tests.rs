@@ -1,10 +1,10 @@
-//! Policies against a small DNS, after the examples and rules of RFC 7208.
+//! Tests of SPF evaluation against a fake DNS zone, based on the examples and rules of RFC 7208.
 
 use std::collections::HashMap;
 
 use super::*;
 
-/// Records by kind and name; `!` is a failure of the server.
+/// DNS records by type and name. The value `!` simulates a server failure.
 struct Zone(HashMap<(&'static str, String), Vec<&'static str>>);
 
 impl Zone {
@@ -35,7 +35,7 @@ impl Zone {
         }
     }
 
-    /// The judgement, and how many questions it took.
+    /// Returns the result and the number of DNS queries made.
     fn check(&self, facts: Facts, max_voids: u32) -> (Judgement, usize) {
         let (mut check, mut step) = Check::begin(facts, max_voids);
         for asked in 0.. {
@@ -44,7 +44,7 @@ impl Zone {
                 Step::Ask(question) => step = check.answer(self.answer(&question)),
             }
         }
-        unreachable!("it ends before the numbers do")
+        unreachable!("the check ends before the counter overflows")
     }
 }
 
@@ -59,7 +59,8 @@ fn facts(client: &str) -> Facts {
     Facts::new(client.parse().unwrap(), "mx.example.org", &sender)
 }
 
-/// The zone of RFC 7208 appendix A, with `policy` for the sender's domain.
+/// Checks against the zone of RFC 7208 appendix A, with `policy` as the record of the sender's
+/// domain.
 fn check(client: &str, policy: &'static str) -> (Judgement, usize) {
     let zone = Zone::new(&[
         ("TXT", "email.example.com", "unrelated"),
@@ -89,7 +90,7 @@ fn check(client: &str, policy: &'static str) -> (Judgement, usize) {
 }
 
 #[test]
-fn terms_match_as_the_standard_tells() {
+fn mechanisms_match_as_the_rfc_specifies() {
     use Verdict::{Fail, Neutral, Pass, PermError, SoftFail, TempError};
     for (client, policy, verdict) in [
         ("192.0.2.10", "v=spf1", Neutral),
@@ -137,7 +138,7 @@ fn terms_match_as_the_standard_tells() {
 }
 
 #[test]
-fn a_policy_with_an_error_anywhere_is_none() {
+fn a_syntax_error_anywhere_gives_permerror() {
     for term in [
         "all:x.example",
         "all/8",
@@ -180,7 +181,7 @@ fn a_policy_with_an_error_anywhere_is_none() {
 }
 
 #[test]
-fn what_is_no_policy_is_none() {
+fn non_spf_records_give_none_and_duplicates_give_permerror() {
     for text in ["v=spf10 -all", "v=spf1-all", "spf2.0/mfrom -all", "v=spf"] {
         assert_eq!(check("192.0.2.10", text).0.verdict, Verdict::None, "{text}");
     }
@@ -192,7 +193,7 @@ fn what_is_no_policy_is_none() {
 }
 
 #[test]
-fn nobody_makes_it_ask_without_end() {
+fn dns_lookup_limits_are_enforced() {
     let (judgement, asked) = check("192.0.2.10", "v=spf1 include:loop.example.com");
     assert_eq!((judgement.verdict, asked), (Verdict::PermError, 11));
     let ten = "v=spf1 a:amy.example.com a:amy.example.com a:amy.example.com a:amy.example.com \
@@ -218,14 +219,14 @@ fn nobody_makes_it_ask_without_end() {
 }
 
 #[test]
-fn without_a_sender_the_clients_own_name_counts() {
+fn the_null_sender_is_checked_by_helo_name() {
     let zone = Zone::new(&[("TXT", "mx.example.org", "v=spf1 exists:%{l}.%{h} -all")]);
     let check = |helo: &str| {
         let facts = Facts::new([192, 0, 2, 1].into(), helo, &ReversePath::parse("<>").unwrap());
         zone.check(facts, 2)
     };
     assert_eq!(check("MX.example.org").0.verdict, Verdict::Fail);
-    // Nobody is asked about what is no domain.
+    // A HELO name that is not a domain causes no DNS query.
     for helo in ["[192.0.2.1]", "localhost", "a..b", ""] {
         assert_eq!(check(helo), (Verdict::None.into(), 0), "{helo}");
     }
@@ -233,7 +234,7 @@ fn without_a_sender_the_clients_own_name_counts() {
 
 /// RFC 7208 7.4.
 #[test]
-fn macros_expand_as_in_the_standard() {
+fn macros_expand_as_in_the_rfc_examples() {
     for (text, expected) in [
         ("%{s}", "strong-bad@email.example.com"),
         ("%{o}", "email.example.com"),

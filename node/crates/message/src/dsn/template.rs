@@ -1,23 +1,23 @@
-//! Notices of failure in the operator's words: names in `${}` give way to what is known.
+//! Templates for failure DSNs: expansion of `${name}` variables in the operator's text.
 
 use std::time::Duration;
 
-/// `dsn-failed-…`; what is none is said in our own words.
+/// The operator's templates (`dsn-failed-…`). Where one is `None`, the built-in text is used.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Wording<'a> {
-    /// `From:`.
+    /// Template for the `From:` field.
     pub from: Option<&'a str>,
-    /// `Subject:`.
+    /// Template for the `Subject:` field.
     pub subject: Option<&'a str>,
-    /// The text for people.
+    /// Template for the human-readable text.
     pub body: Option<&'a str>,
-    /// How long mail waits after the first failure.
+    /// The retry interval after the first failure.
     pub retry_after: Duration,
-    /// How long mail waits at most.
+    /// The maximum time that a message stays queued.
     pub bounce_after: Duration,
 }
 
-/// The names in `${}` that give way to something, in any case of letters.
+/// The variables that a template may use in `${}`. Names are case-insensitive.
 pub const TEMPLATE_NAMES: [&str; 9] = [
     "hostname",
     "originator",
@@ -30,10 +30,10 @@ pub const TEMPLATE_NAMES: [&str; 9] = [
     "response",
 ];
 
-/// A name and its value, which is one line.
+/// A template variable and its single-line value.
 pub(super) type Fact = (&'static str, String);
 
-/// The template with values in place of names. Names that nobody knows stay.
+/// Replaces the variables in a template with their values. Unknown variables are left as they are.
 pub(super) fn fill(template: &str, facts: &[Fact]) -> String {
     let mut filled = String::with_capacity(template.len() + 256);
     let mut rest = template;
@@ -50,7 +50,7 @@ pub(super) fn fill(template: &str, facts: &[Fact]) -> String {
     filled + rest
 }
 
-/// As configurations write it: `4d12h`, `90s`.
+/// Formats a duration in configuration syntax, such as `4d12h` or `90s`.
 pub(super) fn period(length: Duration) -> String {
     let mut left_s = length.as_secs();
     let mut text = String::new();
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_give_way_to_values() {
+    fn variables_are_replaced_with_values() {
         let facts = [("hostname", "mx.example".to_owned()), ("subject", "${hostname}".to_owned())];
         for (template, expected) in [
             ("", ""),
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn periods_are_written_as_in_configurations() {
+    fn durations_are_formatted_in_configuration_syntax() {
         for (seconds, expected) in [(0, "0s"), (90, "1m30s"), (600, "10m"), (388_800, "4d12h")] {
             assert_eq!(period(Duration::from_secs(seconds)), expected);
         }

@@ -1,5 +1,5 @@
-//! Complaints: feedback reports (RFC 5965), and those of Microsoft's junk mail reporting, which hold
-//! the message and little else.
+//! Parser for FBL complaints: ARF feedback reports (RFC 5965) and Microsoft's JMRP reports, which
+//! contain little more than the original message.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -9,43 +9,45 @@ use super::mime::Part;
 use super::{About, Original, RECIPIENTS_MAX, Reading, extract};
 use crate::headers::Headers;
 
-/// Where Microsoft writes who complained.
+/// The header in which Microsoft names the recipient that complained.
 const JMRP_RECIPIENT: &str = "x-hmxmroriginalrecipient";
-/// How its reports are titled, followed by the address that sent the message.
+/// The start of a JMRP report's subject. The IP address that sent the message follows it.
 const JMRP_SUBJECT: &str = "complaint about message from";
-/// Bytes of the values of one field. Every accounting row of a complaint repeats them.
+/// Maximum total size of the values of one field. The limit matters because every accounting row of
+/// a complaint repeats them.
 const MAX_FIELD_BYTES: usize = 16 << 10;
 
-/// What a provider says of a message that somebody complained of.
+/// A mailbox provider's report that a recipient complained about a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Complaint {
-    /// In which form: `arf`, `jmrp`, or the name of a file with an expression.
+    /// The report's format: `arf`, `jmrp`, or the name of a file with a custom pattern.
     pub format: Cow<'static, str>,
-    /// `abuse`, `fraud`, `opt-out`; may be empty, as every text here.
+    /// The feedback type, such as `abuse`, `fraud` or `opt-out`. Like all strings here, it may be
+    /// empty.
     pub feedback_type: String,
-    /// The program that made the report.
+    /// The software that generated the report.
     pub user_agent: String,
-    /// `ENVID` of the message.
+    /// `ENVID` of the original message.
     pub envid: String,
-    /// Envelope sender of the message.
+    /// Envelope sender of the original message.
     pub sender: String,
-    /// Who got it; none where providers hide that.
+    /// The recipients of the original message. Empty if the provider redacts them.
     pub recipients: Vec<String>,
-    /// Who reports.
+    /// The MTA that generated the report.
     pub reporting_mta: String,
-    /// The address from which the message came.
+    /// The IP address from which the provider received the message.
     pub source_ip: String,
     /// The domain that is held responsible.
     pub reported_domain: String,
-    /// The message.
+    /// The header of the original message.
     pub original: Original,
-    /// Everything that the report says, names in lower case.
+    /// All fields of the report, with names in lower case.
     pub(super) fields: Vec<(String, String)>,
 }
 
 impl Complaint {
-    /// What the report says under this name, in any case; several values are separated by commas, in
-    /// quotes where they need them.
+    /// The value of the report field `name`, ignoring case. Multiple values are separated by commas
+    /// and quoted where necessary.
     #[must_use]
     pub fn field(&self, name: &str) -> String {
         let named = self.fields.iter().filter(|(known, _)| known.eq_ignore_ascii_case(name));
@@ -67,17 +69,17 @@ fn quoted(value: &str) -> String {
     }
 }
 
-/// Reads the part for machines of a feedback report.
+/// Parses the machine-readable part of an ARF report.
 pub(super) fn read(text: &[u8], original: Original) -> Reading {
     let report = Group::joined(fields::groups(text));
     if report.is_empty() {
-        return Reading::Broken(About::Complaint, "it says nothing");
+        return Reading::Broken(About::Complaint, "it has no fields");
     }
     let get = |name| extract::line(report.get(name));
     let named = report.all("original-rcpt-to").filter_map(extract::address);
     let mut recipients: Vec<String> = named.take(RECIPIENTS_MAX + 1).collect();
     if recipients.len() > RECIPIENTS_MAX {
-        return Reading::Broken(About::Complaint, "it is about too many recipients");
+        return Reading::Broken(About::Complaint, "it lists too many recipients");
     }
     if recipients.is_empty() {
         recipients.extend(original.address(JMRP_RECIPIENT));
@@ -98,7 +100,7 @@ pub(super) fn read(text: &[u8], original: Original) -> Reading {
     })
 }
 
-/// Reads a report of Microsoft's, if it is one.
+/// Parses a Microsoft JMRP report. Returns `None` if the message is not one.
 pub(super) fn of_jmrp(headers: &Headers<'_>, parts: &[Part<'_>]) -> Option<Reading> {
     let original = Original::among(parts);
     if original.is_empty() {

@@ -1,4 +1,5 @@
-//! Reports in a form that only their operator knows: expressions of his find the facts in their words.
+//! Custom report formats: the operator's regular expressions extract the values from the text of a
+//! bounce or complaint.
 
 use super::mime::{self, Part};
 use super::{
@@ -7,16 +8,16 @@ use super::{
 };
 use crate::Status;
 
-/// The words of a message, decoded; lines end with LF.
+/// The decoded text of a message, with LF line endings.
 pub struct Words<'a> {
     parts: Vec<Part<'a>>,
     text: String,
 }
 
-/// Something that was found, by the name of the group that found it.
+/// The name of a capture group and the text that it matched.
 pub type Fact<'n> = (&'n str, String);
 
-/// What the groups for each kind of report may be called.
+/// The capture group names that are allowed for a kind of report.
 #[must_use]
 pub const fn names(about: About) -> &'static [&'static str] {
     match about {
@@ -28,7 +29,7 @@ pub const fn names(about: About) -> &'static [&'static str] {
 }
 
 impl<'a> Words<'a> {
-    /// Those of the text parts.
+    /// Decodes and joins the text parts of a message.
     #[must_use]
     pub fn of(message: &'a [u8]) -> Self {
         let parts = mime::leaves(&message[..message.len().min(READ_BYTES)]);
@@ -39,13 +40,13 @@ impl<'a> Words<'a> {
         Self { parts, text }
     }
 
-    /// All of them.
+    /// The whole text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// The report that these facts make.
+    /// Builds a report from the captured values.
     #[must_use]
     pub fn report(&self, about: About, format: &str, found: &[Fact<'_>]) -> Reading {
         let fact = |name: &str| {
@@ -76,7 +77,8 @@ impl<'a> Words<'a> {
         }
     }
 
-    /// The message that the report is about: a part of it, or quoted below a line of hyphens.
+    /// The header of the original message, which is either a MIME part or quoted below a line of
+    /// hyphens.
     fn original(&self) -> Original {
         let enclosed = Original::among(&self.parts);
         if enclosed.is_empty() { legacy_bounce::below_mark(self.text.as_bytes()) } else { enclosed }
@@ -116,7 +118,7 @@ mod tests {
         Mail to user@x.exam=\r\nple is back.\r\n\r\n-----\r\nX-Campaign: 4711\r\n\r\nhello\r\n";
 
     #[test]
-    fn facts_become_a_report_with_the_message_that_is_quoted() {
+    fn captures_become_a_report_with_the_quoted_original() {
         let words = Words::of(MESSAGE.as_bytes());
         assert!(words.as_str().starts_with("Mail to user@x.example is back.\n\n"));
         let fact = |name, value: &str| (name, value.to_owned());

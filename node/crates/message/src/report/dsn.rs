@@ -1,13 +1,13 @@
-//! Delivery status notifications (RFC 3464): the part for machines.
+//! Parser for the machine-readable part of a DSN (RFC 3464).
 
 use super::fields::{self, Group};
 use super::{About, Action, DeliveryReport, Original, RECIPIENTS_MAX, Reading, Reported, extract};
 use crate::Status;
 
-/// Fields by which a group is about a recipient.
+/// Fields that mark a group as a per-recipient group.
 const OF_RECIPIENT: [&str; 4] = ["final-recipient", "original-recipient", "action", "status"];
 
-/// Reads the part for machines.
+/// Parses the `message/delivery-status` part.
 pub(super) fn read(text: &[u8], original: Original) -> Reading {
     let groups = fields::groups(text);
     let of_message = |name| groups.iter().map(|group| group.get(name)).find(|v| !v.is_empty());
@@ -15,7 +15,7 @@ pub(super) fn read(text: &[u8], original: Original) -> Reading {
     let reporting_mta = of_message("reporting-mta").map(extract::value).map(extract::line);
     let reporting_mta = reporting_mta.unwrap_or_default();
 
-    // The blank line between two recipients may be missing, too.
+    // Some servers omit the blank line between two recipients.
     let parted = groups.into_iter().flat_map(|group| group.parted_by("final-recipient"));
     let recipients: Vec<_> = parted
         .filter(|group| OF_RECIPIENT.iter().any(|name| group.has(name)))
@@ -25,7 +25,7 @@ pub(super) fn read(text: &[u8], original: Original) -> Reading {
     match recipients.len() {
         0 => Reading::Broken(About::Delivery, "it names no recipient"),
         count if count > RECIPIENTS_MAX => {
-            Reading::Broken(About::Delivery, "it is about too many recipients")
+            Reading::Broken(About::Delivery, "it lists too many recipients")
         }
         _ => Reading::Delivery(DeliveryReport {
             format: "dsn".into(),
@@ -41,7 +41,8 @@ pub(super) fn read(text: &[u8], original: Original) -> Reading {
 fn reported(group: &Group) -> Reported {
     let diagnostic = group.get("diagnostic-code");
     let status = match (extract::status(group.get("status")), extract::status(diagnostic)) {
-        // Some say no more than the class, and have the rest from the server that refused.
+        // Some servers put only the class in `Status`; the full code is then in the remote server's
+        // diagnostic.
         (Some(Status(class, 0, 0)), Some(said)) if said.0 == class => Some(said),
         (status, said) => status.or(said),
     };

@@ -1,14 +1,15 @@
-//! Facts out of text that people or programs wrote.
+//! Extraction of addresses, status codes, replies and host names from the free text of reports.
 
 use std::net::IpAddr;
 
 use crate::Status;
 use crate::address::Address;
 
-/// Characters of one fact.
+/// Maximum length of an extracted value, in characters.
 const FACT_CHARS: usize = 1000;
 
-/// A text as one line: blanks joined, no controls, cut to a bearable length.
+/// Normalises text to one line: collapses white space, removes control characters and limits the
+/// length.
 pub(super) fn line(text: &str) -> String {
     let words: Vec<&str> = text.split_whitespace().collect();
     words.join(" ").chars().filter(|c| !c.is_control()).take(FACT_CHARS).collect()
@@ -19,7 +20,7 @@ pub(super) fn value(typed: &str) -> &str {
     typed.split_once(';').map_or(typed, |(_, value)| value).trim()
 }
 
-/// `type; value` as accounting writes it: without the blank.
+/// Formats `type; value` for accounting, without the space after the semicolon.
 pub(super) fn typed(text: &str) -> String {
     match text.split_once(';') {
         Some((kind, value)) => format!("{};{}", line(kind), line(value)),
@@ -27,8 +28,8 @@ pub(super) fn typed(text: &str) -> String {
     }
 }
 
-/// The mail address in `rfc822; user@host`, `<user@host>` or `Name <user@host>`; none where it is
-/// hidden.
+/// The mail address in `rfc822; user@host`, `<user@host>` or `Name <user@host>`. Returns `None` if
+/// there is none, for example because it was redacted.
 pub(super) fn address(text: &str) -> Option<String> {
     let text = value(text);
     let inner = text.split_once('<').and_then(|(_, rest)| rest.split_once('>'));
@@ -36,15 +37,15 @@ pub(super) fn address(text: &str) -> Option<String> {
     complete(word.trim_end_matches([',', ':', '.']))
 }
 
-/// Without the quotes that this server has put around odd local parts: rows about the same address have the
-/// same text.
+/// Parses an address that has a domain and removes the quotes that Convoy puts around unusual local
+/// parts, so that all accounting rows spell the address the same way.
 fn complete(text: &str) -> Option<String> {
     let address = Address::parse(text).ok().filter(|address| !address.domain().is_empty())?;
     Some(address.unquoted().into_owned())
 }
 
-/// The recipient in a sender such as `news-user=example.com@bounces.example.net`: what stands behind the
-/// first hyphen, with the last equals sign for its `@`.
+/// Decodes the recipient from a VERP address such as `news-user=example.com@bounces.example.net`:
+/// the part after the first hyphen, with the last `=` replaced by `@`.
 #[must_use]
 pub fn verp(sender: &str) -> Option<String> {
     let (local, _) = sender.rsplit_once('@')?;
@@ -68,7 +69,7 @@ pub(super) fn status(text: &str) -> Option<Status> {
     })
 }
 
-/// The first SMTP reply in a text that refuses something, from its code on.
+/// Finds the first 4xx or 5xx SMTP reply and returns the text from its code onward.
 pub(super) fn reply(text: &str) -> Option<&str> {
     let bytes = text.as_bytes();
     let is_code = |at: usize| {
@@ -83,7 +84,7 @@ pub(super) fn reply(text: &str) -> Option<&str> {
     (0..bytes.len()).find(|at| is_code(*at)).map(|at| &text[at..])
 }
 
-/// The server that a text names, as in `host mx.example.com [192.0.2.1]`: name and address.
+/// Finds the name and address of a server in text such as `host mx.example.com [192.0.2.1]`.
 pub(super) fn host(text: &str) -> Option<String> {
     let mut before = "";
     for word in text.split_whitespace() {
@@ -105,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fact_is_one_line_of_bearable_length() {
+    fn extracted_values_are_single_lines_of_limited_length() {
         assert_eq!(line(" a\r\n\tb\u{7}  c "), "a b c");
         assert_eq!(line(&"\u{fc}".repeat(5000)).chars().count(), FACT_CHARS);
         assert_eq!(typed("smtp; 550  no\r\n such user"), "smtp;550 no such user");
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn senders_tell_their_recipient() {
+    fn verp_addresses_are_decoded() {
         for (sender, expected) in [
             ("news-user=x.example@b.example", Some("user@x.example")),
             ("news-a-b+c=d=x.example@b.example", Some("a-b+c=d@x.example")),
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_are_told_from_other_numbers() {
+    fn status_and_reply_codes_are_distinguished_from_other_numbers() {
         for (text, expected) in [
             ("5.1.1", Some(Status(5, 1, 1))),
             ("5.7.1 (delivery not authorized)", Some(Status(5, 7, 1))),
@@ -170,7 +171,7 @@ mod tests {
         }
     }
     #[test]
-    fn servers_have_a_name_and_an_address() {
+    fn host_names_and_addresses_are_extracted() {
         for (text, expected) in [
             ("host mx.x.example [192.0.2.1]: 550 no", Some("mx.x.example (192.0.2.1)")),
             ("mx.x.example. (2001:db8::1, a server)", Some("mx.x.example (2001:db8::1)")),

@@ -1,8 +1,8 @@
-//! Fields in groups, as the parts for machines have them (RFC 3464 2.1, RFC 5965 2).
+//! Parser for the field groups in the machine-readable part of a report (RFC 3464 2.1, RFC 5965 2).
 
 use super::extract;
 
-/// Fields that stand together, names in lower case.
+/// A group of consecutive fields, with names in lower case.
 #[derive(Debug, Default)]
 pub(super) struct Group(Vec<(String, String)>);
 
@@ -25,17 +25,17 @@ impl Group {
         self.0.is_empty()
     }
 
-    /// One group out of all.
+    /// Merges all groups into one.
     pub(super) fn joined(groups: Vec<Self>) -> Self {
         Self(groups.into_iter().flat_map(|group| group.0).collect())
     }
 
-    /// Names and values, each a line.
+    /// Returns the names and values, with each value normalised to one line.
     pub(super) fn into_lines(self) -> Vec<(String, String)> {
         self.0.into_iter().map(|(name, value)| (name, extract::line(&value))).collect()
     }
 
-    /// Cuts it before each field with this name but the first.
+    /// Splits the group before each field called `name`, except the first.
     pub(super) fn parted_by(self, name: &str) -> Vec<Self> {
         let mut groups = vec![Self::default()];
         for field in self.0 {
@@ -50,8 +50,8 @@ impl Group {
     }
 }
 
-/// Reads fields; a blank line ends a group. A line that is no field belongs to the one before it: there
-/// are servers that forget to fold.
+/// Parses groups of fields separated by blank lines. A line that is not a field continues the
+/// previous one, because some servers do not indent continuation lines.
 pub(super) fn groups(text: &[u8]) -> Vec<Group> {
     let text = String::from_utf8_lossy(text);
     let (mut groups, mut group) = (Vec::new(), Group::default());
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_end_at_blank_lines_and_odd_lines_go_on() {
+    fn groups_end_at_blank_lines_and_non_field_lines_are_continuations() {
         let text = b"\r\nA: 1\r\n  2\r\nb:3: 4\r\nnot a field\r\n \r\n\r\nA : x\r\na: 5\r\nA:6";
         let read = groups(text);
         let shown: Vec<_> = read.iter().map(|group| group.0.clone()).collect();
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_parted_where_a_name_comes_again() {
+    fn a_group_is_split_where_a_name_repeats() {
         let group = groups(b"x: 0\r\na: 1\r\nb: 2\r\na: 3\r\nb: 4\r\n").remove(0);
         let parted = group.parted_by("a");
         let shown: Vec<_> = parted.iter().map(|one| (one.get("a"), one.get("b"))).collect();

@@ -1,8 +1,9 @@
-//! Notices without a part for machines, from before RFC 3464 or in spite of it: those of qmail
-//! (<https://cr.yp.to/proto/qsbmf.txt>), of Exim and others that name the recipients in a header, and of
-//! Sendmail where it makes no MIME.
+//! Parser for non-standard bounces, which have no RFC 3464 machine-readable part: those of qmail
+//! (<https://cr.yp.to/proto/qsbmf.txt>), of Exim and other servers that list the recipients in a
+//! header, and of Sendmail without MIME.
 //!
-//! Only what has the marks of one of them is read: an answer from somebody on holiday is none.
+//! A message must have the markers of one of these formats, so that an out-of-office reply is not
+//! mistaken for a bounce.
 
 use std::collections::HashMap;
 
@@ -11,14 +12,14 @@ use super::{About, Action, DeliveryReport, Original, RECIPIENTS_MAX, Reading, Re
 use crate::Status;
 use crate::headers::Headers;
 
-/// The header that names the recipients.
+/// The header that lists the failed recipients.
 const FAILED: &str = "x-failed-recipients";
-/// How qmail begins.
+/// The start of a qmail bounce.
 const QMAIL: &str = "Hi. This is the";
-/// The end of the line above Sendmail's recipients.
+/// The end of the line that precedes the recipient list in a Sendmail bounce.
 const SENDMAIL: &str = "had permanent fatal errors -----";
 
-/// Reads one of these forms.
+/// Parses a qmail, Exim or Sendmail bounce. Returns `None` for any other message.
 pub(super) fn read(headers: &Headers<'_>, parts: &[Part<'_>]) -> Option<Reading> {
     let text = parts.iter().find(|part| matches!(part.kind.as_str(), "" | "text/plain"))?;
     let content = text.content();
@@ -34,7 +35,7 @@ pub(super) fn read(headers: &Headers<'_>, parts: &[Part<'_>]) -> Option<Reading>
         return None;
     }
     if recipients.len() > RECIPIENTS_MAX {
-        return Some(Reading::Broken(About::Delivery, "it is about too many recipients"));
+        return Some(Reading::Broken(About::Delivery, "it lists too many recipients"));
     }
     let enclosed = Some(Original::among(parts)).filter(|original| !original.is_empty());
     Some(Reading::Delivery(DeliveryReport {
@@ -47,8 +48,8 @@ pub(super) fn read(headers: &Headers<'_>, parts: &[Part<'_>]) -> Option<Reading>
     }))
 }
 
-/// `X-Failed-Recipients: a@x.example, b@y.example`; the text says why, below each address or once for
-/// all.
+/// Parses a bounce with `X-Failed-Recipients: a@x.example, b@y.example`. The body gives the reason,
+/// either below each address or once for all.
 fn of_header(headers: &Headers<'_>, text: &str) -> Vec<Reported> {
     let text = notice_alone(text);
     let reasons = below_addresses(text);
@@ -62,7 +63,8 @@ fn of_header(headers: &Headers<'_>, text: &str) -> Vec<Reported> {
     named.take(RECIPIENTS_MAX + 1).map(about).collect()
 }
 
-/// What stands below each line that is an address, until the next one or a blank line.
+/// Maps each address that is alone on a line to the text below it, up to the next address or blank
+/// line.
 fn below_addresses(text: &str) -> HashMap<String, String> {
     let mut reasons: HashMap<String, String> = HashMap::new();
     let mut current = None;
@@ -81,7 +83,8 @@ fn below_addresses(text: &str) -> HashMap<String, String> {
     reasons
 }
 
-/// Paragraphs that begin with `<recipient>:`, until one begins with a hyphen.
+/// Parses a qmail bounce: the paragraphs that begin with `<recipient>:`, up to one that begins with
+/// a hyphen.
 fn of_qmail(text: &str) -> Vec<Reported> {
     let paragraphs = text.split("\r\n\r\n").map(str::trim_start);
     let paragraphs = paragraphs.take_while(|paragraph| !paragraph.starts_with('-'));
@@ -93,8 +96,9 @@ fn of_qmail(text: &str) -> Vec<Reported> {
     paragraphs.filter_map(about).take(RECIPIENTS_MAX + 1).collect()
 }
 
-/// Lines below the mark, each a recipient or, in parentheses, why the one before it failed. Without a
-/// reason the transcript below has it.
+/// Parses a Sendmail bounce. Each line below the marker is a recipient or, in parentheses, the
+/// reason why the previous recipient failed. If there is no such reason, it is taken from the
+/// transcript that follows.
 fn of_sendmail(text: &str) -> Vec<Reported> {
     let Some((_, rest)) = text.split_once(SENDMAIL) else { return Vec::new() };
     let (list, transcript) = rest.trim_start().split_once("\r\n\r\n").unwrap_or((rest, ""));
@@ -118,7 +122,7 @@ fn of_sendmail(text: &str) -> Vec<Reported> {
     recipients
 }
 
-/// What a text tells of a failure; it is not said whose.
+/// Extracts the details of a failure from free text. The recipient is left empty.
 fn failed(said: &str) -> Reported {
     let reply = extract::reply(said);
     let decisive = reply.unwrap_or(said).split("\r\n\r\n").next().unwrap_or_default();
@@ -134,12 +138,12 @@ fn failed(said: &str) -> Reported {
     }
 }
 
-/// A text without the message that it quotes below a line of hyphens.
+/// The bounce text without the original message, which is quoted below a line of hyphens.
 fn notice_alone(text: &str) -> &str {
     text.find("\r\n--").map_or(text, |end| &text[..end])
 }
 
-/// The message that is quoted below a line of hyphens.
+/// The header of the original message that is quoted below a line of hyphens.
 pub(super) fn below_mark(text: &[u8]) -> Original {
     let mut at = 0;
     for line in text.split_inclusive(|byte| *byte == b'\n') {

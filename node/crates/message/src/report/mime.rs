@@ -1,8 +1,8 @@
-//! The parts of a message (RFC 2045, RFC 2046), as far as reports need them.
+//! A minimal MIME parser (RFC 2045, RFC 2046) for inbound reports.
 //!
-//! `mail_parser::MessageParser` is not used: it opens messages within messages without bound, and
-//! half a MiB of them, which anybody may send, overflows the stack and ends the process. Where a
-//! multipart within another was cut, it loses the parts behind it.
+//! `mail_parser::MessageParser` is not used because it parses nested messages without a depth
+//! limit. Half a MiB of them, which any client can send, overflows the stack and aborts the
+//! process. It also loses the parts that follow a truncated nested multipart.
 
 use std::borrow::Cow;
 
@@ -12,22 +12,22 @@ use memchr::{memchr, memmem};
 
 use crate::headers::Headers;
 
-/// Parts that are looked at.
+/// Maximum number of MIME parts to parse.
 const PARTS_MAX: usize = 50;
-/// Multiparts within each other that are opened.
+/// Maximum nesting depth of multiparts to parse.
 const DEPTH_MAX: usize = 5;
 
-/// A part that holds no others. A message within the message is one.
+/// A leaf MIME part. An embedded message counts as a leaf.
 #[derive(Debug)]
 pub(super) struct Part<'a> {
-    /// `type/subtype` in lower case; empty when it does not say.
+    /// The content type as `type/subtype` in lower case, or empty if the part declares none.
     pub(super) kind: String,
     encoding: String,
     text: &'a [u8],
 }
 
 impl Part<'_> {
-    /// What it holds; lines end with CRLF.
+    /// The decoded content, with CRLF line endings.
     pub(super) fn content(&self) -> Cow<'_, [u8]> {
         match self.encoding.as_str() {
             "base64" => Cow::Owned(with_crlf(&from_base64(self.text))),
@@ -37,7 +37,7 @@ impl Part<'_> {
     }
 }
 
-/// The parts of a message in their order; the message itself if it has none.
+/// The leaf parts of a message in order, or the message itself if it is not multipart.
 pub(super) fn leaves(message: &[u8]) -> Vec<Part<'_>> {
     let mut found = Vec::new();
     open(message, DEPTH_MAX, &mut found);
@@ -84,7 +84,7 @@ fn parameter(parameters: &str, name: &str) -> Option<String> {
     }
 }
 
-/// A quoted string up to its closing quote, and what follows.
+/// Parses a quoted string up to its closing quote. Returns its value and the remaining text.
 fn unquoted(text: &str) -> (String, &str) {
     let mut value = String::new();
     let mut characters = text.char_indices();
@@ -98,8 +98,8 @@ fn unquoted(text: &str) -> (String, &str) {
     (value, "")
 }
 
-/// What stands between lines that begin with `--` and the boundary. The last one may lack its end: the
-/// message was cut.
+/// Splits a multipart body at its boundary lines. The closing boundary may be missing if the
+/// message was truncated.
 fn split<'a>(text: &'a [u8], boundary: &str) -> Vec<&'a [u8]> {
     let mark = format!("--{boundary}");
     let mut parts = Vec::new();
@@ -109,7 +109,7 @@ fn split<'a>(text: &'a [u8], boundary: &str) -> Vec<&'a [u8]> {
         let line = &after[..memchr(b'\n', after).map_or(after.len(), |end| end + 1)];
         let is_last = line.starts_with(b"--");
         let begins_line = at == 0 || text[at - 1] == b'\n';
-        // Another boundary may begin like this one.
+        // This boundary may be a prefix of another one.
         if !begins_line || !(is_last || line.trim_ascii().is_empty()) {
             continue;
         }
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_without_parts_is_one() {
+    fn a_non_multipart_message_is_a_single_part() {
         check("Subject: x\r\n\r\nhello\r\n", &[("", "hello\r\n")]);
         check("Content-Type: Text/Plain; charset=x\r\n\r\na", &[("text/plain", "a")]);
         check("", &[("", "")]);
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_found_within_parts_and_messages_stay_closed() {
+    fn nested_multiparts_are_parsed_but_embedded_messages_are_not() {
         let message = "Content-Type: multipart/mixed;\r\n\tx=1; boundary=\"a b\"\r\n\r\n\
             preamble\r\n--a b\r\n\r\nfirst\r\n--a b \r\n\
             Content-Type: multipart/alternative; boundary=in\r\n\r\n\
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_message_keeps_what_is_there() {
+    fn a_truncated_message_yields_the_parts_that_are_present() {
         let head = "Content-Type: multipart/mixed; boundary=b\r\n\r\n";
         check(&format!("{head}--b\r\n\r\none\r\n--b\r\n\r\ntwo"), &[("", "one"), ("", "two")]);
         check(&format!("{head}--b"), &[("", "")]);
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_number_nor_depth_of_parts_is_without_bounds() {
+    fn the_number_and_depth_of_parts_are_limited() {
         let many = format!(
             "Content-Type: multipart/mixed; boundary=b\r\n\r\n{}",
             "--b\r\n\r\nx\r\n".repeat(10_000)

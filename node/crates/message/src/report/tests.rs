@@ -1,6 +1,6 @@
 use super::*;
 
-/// A message that somebody might send, in `report/fixtures`.
+/// Loads a sample inbound message from the fixtures directory.
 macro_rules! fixture {
     ($name:literal) => {
         ($name, include_str!(concat!("fixtures/", $name, ".eml")))
@@ -11,7 +11,7 @@ fn parse(text: &str) -> Reading {
     read(text.replace('\n', "\r\n").as_bytes())
 }
 
-/// What was read, as lines.
+/// Formats a parsed report as lines of text for comparison.
 fn told(reading: &Reading) -> String {
     let header = |original: &Original| {
         let names = ["Subject", "X-Campaign"].map(str::to_owned);
@@ -50,7 +50,7 @@ fn check((name, text): (&str, &str), expected: &str) {
 }
 
 #[test]
-fn notices_of_many_servers() {
+fn dsns_from_common_servers_are_parsed() {
     check(
         fixture!("postfix"),
         "dsn [QQ314159] by relay.example.org: What is new in November/4711\n\
@@ -91,7 +91,7 @@ fn notices_of_many_servers() {
 }
 
 #[test]
-fn notices_without_a_part_for_machines() {
+fn non_standard_bounces_are_parsed() {
     check(
         fixture!("qmail"),
         "qmail [] by : What is new/4711\n\
@@ -123,7 +123,7 @@ fn notices_without_a_part_for_machines() {
 }
 
 #[test]
-fn each_recipient_has_its_own_fate() {
+fn each_recipient_has_its_own_status() {
     check(
         fixture!("several"),
         "dsn [] by relay.example.com: \n\
@@ -134,7 +134,7 @@ fn each_recipient_has_its_own_fate() {
 }
 
 #[test]
-fn what_was_written_carelessly_is_read_all_the_same() {
+fn sloppy_dsns_are_still_parsed() {
     check(
         fixture!("careless"),
         "dsn [] by appliance.example.com: \n\
@@ -146,7 +146,7 @@ fn what_was_written_carelessly_is_read_all_the_same() {
 }
 
 #[test]
-fn complaints_of_many_providers() {
+fn complaints_from_common_providers_are_parsed() {
     check(
         fixture!("arf"),
         "arf abuse [QQ314159] by SomeGenerator/1.0 at mail.example.com: What is new/4711\n\
@@ -167,7 +167,7 @@ fn complaints_of_many_providers() {
 }
 
 #[test]
-fn a_complaint_tells_all_that_the_report_has() {
+fn a_complaint_exposes_all_arf_fields() {
     let Reading::Complaint(complaint) = parse(fixture!("arf").1) else { panic!("no complaint") };
     let several = "http://sender.example/,mailto:news@sender.example";
     for (name, value) in [
@@ -181,7 +181,7 @@ fn a_complaint_tells_all_that_the_report_has() {
 }
 
 #[test]
-fn what_is_no_report_is_none() {
+fn ordinary_mail_is_not_a_report() {
     for fixture in [fixture!("out-of-office"), fixture!("read-receipt"), fixture!("forwarded")] {
         check(fixture, "other");
     }
@@ -191,14 +191,14 @@ fn what_is_no_report_is_none() {
 }
 
 #[test]
-fn reports_that_say_nothing_are_told_from_mail_that_is_none() {
+fn malformed_reports_are_distinguished_from_ordinary_mail() {
     check(fixture!("nobody"), "Delivery: it names no recipient");
-    check(fixture!("silent"), "Complaint: it says nothing");
+    check(fixture!("silent"), "Complaint: it has no fields");
     let many = |count: usize| {
         let groups = "\nFinal-Recipient: rfc822; a@b.example\nAction: failed\n".repeat(count);
         format!("Content-Type: message/delivery-status\n\nReporting-MTA: dns; x\n{groups}")
     };
-    check(("too many", &many(RECIPIENTS_MAX + 1)), "Delivery: it is about too many recipients");
+    check(("too many", &many(RECIPIENTS_MAX + 1)), "Delivery: it lists too many recipients");
     let Reading::Delivery(most) = parse(&many(RECIPIENTS_MAX)) else { panic!("not read") };
     assert_eq!(most.recipients.len(), RECIPIENTS_MAX);
 }

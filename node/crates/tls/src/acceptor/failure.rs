@@ -1,4 +1,4 @@
-//! Handshakes with clients that failed, sorted for those who count them.
+//! Classification of failed inbound TLS handshakes, for statistics.
 
 use std::io;
 
@@ -6,10 +6,10 @@ use rustls::{Error, PeerIncompatible};
 
 use crate::suite::error_text;
 
-/// A client that did not finish in time.
+/// The failure kind for a client that did not complete the handshake in time.
 pub const TIMED_OUT: &str = "timed out";
 
-/// The kind of failure that this error is: one of a few fixed texts.
+/// Classifies a handshake error as one of a few fixed failure kinds.
 #[must_use]
 pub fn kind(error: &io::Error) -> &'static str {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
@@ -26,7 +26,7 @@ pub fn kind(error: &io::Error) -> &'static str {
     }
 }
 
-/// More about it, a phrase without a full stop.
+/// Describes a handshake error in more detail, as a phrase without a full stop.
 #[must_use]
 pub fn why(error: &io::Error) -> String {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
@@ -38,7 +38,7 @@ fn incompatible(why: &PeerIncompatible) -> &'static str {
         PeerIncompatible::ServerDoesNotSupportTls12Or13
         | PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig
         | PeerIncompatible::SupportedVersionsExtensionRequired
-        // TLS 1.1 does not have it.
+        // TLS 1.1 clients do not send this extension.
         | PeerIncompatible::SignatureAlgorithmsExtensionRequired
         | PeerIncompatible::Tls12NotOffered
         | PeerIncompatible::Tls12NotOfferedOrEnabled => "no common protocol version",

@@ -1,8 +1,8 @@
-//! Certificates of clients that rustls does not read, or whose keys it does not check.
+//! Support for legacy client certificates that rustls cannot parse or whose keys it cannot check.
 //!
-//! `openssl x509 -req` without a file of extensions makes certificates of X.509 version 1. They
-//! are common among those that people issue to their own servers, and say as much as others: whose
-//! key it is, and who says so.
+//! `openssl x509 -req` without an extensions file creates X.509 version 1 certificates. People
+//! often issue these to their own servers, and they bind a key to a subject and an issuer just as
+//! later versions do.
 
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::{CertificateError, DigitallySignedStruct};
@@ -13,15 +13,15 @@ use x509_parser::x509::X509Version;
 use crate::cert::chain::{begins, is_signed_by};
 use crate::cert::summary::{self, parse};
 
-/// The least bits of an RSA key whose signatures are checked.
+/// Minimum size of an RSA key whose signatures are checked.
 const RSA_BITS_MIN: usize = 2048;
 
-/// Is it of X.509 version 1?
+/// Whether the certificate is X.509 version 1.
 pub(super) fn is_first_version(der: &CertificateDer<'_>) -> bool {
     parse(der).is_some_and(|certificate| certificate.version() == X509Version::V1)
 }
 
-/// Can it be found out at all whether a client holds the key?
+/// Whether the key's type and size allow checking that the client holds the private key.
 pub(super) fn is_provable(
     der: &CertificateDer<'_>,
     algorithms: &WebPkiSupportedAlgorithms,
@@ -37,7 +37,7 @@ pub(super) fn is_provable(
     strong && algorithms.all.iter().any(|one| known(one.public_key_alg_id().as_ref()))
 }
 
-/// Has the certificate's key made the signature over the handshake?
+/// Whether the handshake signature was made with the certificate's key.
 pub(super) fn has_signed(
     der: &CertificateDer<'_>,
     message: &[u8],
@@ -54,7 +54,8 @@ pub(super) fn has_signed(
     })
 }
 
-/// Has one of these authorities issued it itself, and is it within its dates?
+/// Verifies that one of the given CAs issued the certificate directly and that it is within its
+/// validity period.
 pub(super) fn verify<'a>(
     der: &CertificateDer<'_>,
     authorities: impl Iterator<Item = &'a CertificateDer<'static>>,

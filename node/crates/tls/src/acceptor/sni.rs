@@ -1,7 +1,8 @@
-//! The certificates of a listener, and which of them a client gets.
+//! SNI certificate selection for a listener.
 //!
-//! Read as a whole: one file that cannot be used refuses the set. Nobody is refused for the name
-//! that he asks for, since senders ask for whatever the MX record said.
+//! The certificates are loaded as a set, and one unusable file fails the whole set. A client is
+//! never rejected for the name that it requests, because senders request whatever name the MX
+//! record gave.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -39,10 +40,11 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    /// Reads all files.
+    /// Loads all certificate files.
     ///
     /// # Errors
-    /// Names the file and the cause.
+    ///
+    /// Fails if any file is unusable. The error names the file and the cause.
     pub(crate) fn load(tls: &ServerTls) -> Result<Self, TlsError> {
         let files = std::iter::once(&tls.certificate).chain(&tls.further_certificates);
         let member = |file| {
@@ -57,7 +59,7 @@ impl Certificates {
         Ok(Self { members: files.map(member).collect::<Result<_, TlsError>>()? })
     }
 
-    /// What there is to say about each.
+    /// Describes each certificate, with its warnings.
     pub(crate) fn facts(&self, now: Timestamp) -> Vec<Facts> {
         let facts = |member: &Member| {
             Facts::of(&member.path, &member.certified.cert, Use::Server, &member.warnings, now)
@@ -65,8 +67,8 @@ impl Certificates {
         self.members.iter().filter_map(facts).collect()
     }
 
-    /// The first that is for `name` and that the client can use. Without one, whoever asks gets
-    /// the first certificate, or its like with another kind of key.
+    /// Chooses the first certificate that covers `name` and that the client supports. Failing that,
+    /// it chooses the first one whose key type the client supports.
     fn choose(&self, name: Option<&str>, client: &Abilities<'_>) -> Option<&Arc<CertifiedKey>> {
         let named = |member: &&Member| {
             name.zip(member.leaf()).is_some_and(|(name, leaf)| summary::covers(leaf, name))
@@ -87,7 +89,7 @@ impl ResolvesServerCert for Certificates {
     }
 }
 
-/// What a client says that it can verify.
+/// The signature schemes and cipher suites that a client offers.
 struct Abilities<'a> {
     schemes: &'a [SignatureScheme],
     suites: &'a [CipherSuite],
@@ -98,7 +100,7 @@ impl Abilities<'_> {
         let offers = |rows: &'static [openssl_names::SuiteName], word: &str| {
             rows.iter().any(|row| row.name.contains(word) && self.suites.contains(&row.suite))
         };
-        // In TLS 1.2 the suite names the kind of key, too.
+        // In TLS 1.2, the cipher suite also determines the key type.
         let word = match key.algorithm() {
             SignatureAlgorithm::RSA => "-RSA-",
             _ => "-ECDSA-",

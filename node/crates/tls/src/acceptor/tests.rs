@@ -12,7 +12,7 @@ use crate::testing::{
     Authority, BOTH, Files, ONLY_1_2, ONLY_1_3, accept, client, named, self_signed,
 };
 
-/// What the server makes of a client that presents `certificate`.
+/// The server's verification result for a client that presents `certificate`.
 async fn client_verdict(
     files: &Files,
     tls: &ServerTls,
@@ -31,7 +31,7 @@ async fn client_verdict(
 }
 
 #[tokio::test]
-async fn client_certificates_are_judged_and_never_end_the_handshake() {
+async fn optional_client_certificates_are_verified_without_failing_the_handshake() {
     let (files, ours) = (Files::new(), Authority::new("ours"));
     let theirs = Authority::new("theirs");
     let mut expired = named("client", &["client.example"]);
@@ -67,7 +67,8 @@ fn authority_by_hand(files: &Files, name: &str) {
     openssl(files, &format!("req -x509 -newkey rsa:2048 -nodes -days 9 -subj /CN={name} {out}"));
 }
 
-/// What people make by hand: `openssl x509 -req` without extensions writes X.509 version 1.
+/// Issues a certificate as people often do manually: `openssl x509 -req` without extensions writes
+/// X.509 version 1.
 fn by_hand(files: &Files, name: &str, key: &str, authority: &str) -> String {
     let out = format!("-keyout {name}.key -out {name}.csr");
     openssl(files, &format!("req -newkey {key} -nodes -subj /CN={name} {out}"));
@@ -78,7 +79,7 @@ fn by_hand(files: &Files, name: &str, key: &str, authority: &str) -> String {
 }
 
 #[tokio::test]
-async fn certificates_of_the_first_version_prove_as_much_as_others() {
+async fn x509_v1_client_certificates_are_verified_like_others() {
     let (files, ours) = (Files::new(), Authority::new("ours"));
     authority_by_hand(&files, "one");
     authority_by_hand(&files, "two");
@@ -103,7 +104,7 @@ async fn certificates_of_the_first_version_prove_as_much_as_others() {
 }
 
 #[tokio::test]
-async fn nobody_shows_a_certificate_whose_key_he_does_not_hold() {
+async fn a_client_must_hold_the_key_of_its_certificate() {
     let (files, ours) = (Files::new(), Authority::new("ours"));
     let server = files.server(&ours.issue(&named("mx", &["mx.example"])));
     authority_by_hand(&files, "one");
@@ -123,7 +124,7 @@ async fn nobody_shows_a_certificate_whose_key_he_does_not_hold() {
             .unwrap()
             .with_root_certificates(roots)
             .with_client_cert_resolver(Arc::new(shown));
-        // Nobody has to show one here.
+        // The client certificate is optional here.
         let (pipe, accepting) = accept(&server, true);
         let name = ServerName::try_from("mx.example").unwrap();
         let _stream = TlsConnector::from(Arc::new(config)).connect(name, pipe).await;
@@ -132,7 +133,7 @@ async fn nobody_shows_a_certificate_whose_key_he_does_not_hold() {
 }
 
 #[tokio::test]
-async fn a_client_certificate_is_asked_for_only_when_wanted() {
+async fn a_client_certificate_is_requested_only_when_configured() {
     let (files, ours) = (Files::new(), Authority::new("ours"));
     let tls = files.server(&ours.issue(&named("mx", &["mx.example"])));
     let certificate = self_signed(&named("client", &[]));
@@ -145,7 +146,7 @@ async fn a_client_certificate_is_asked_for_only_when_wanted() {
 }
 
 #[tokio::test]
-async fn versions_and_ciphers_are_those_of_the_settings() {
+async fn versions_and_ciphers_follow_the_settings() {
     let (files, ours) = (Files::new(), Authority::new("ours"));
     let server = files.server(&ours.issue(&named("mx", &["mx.example"])));
     let check = async |versions, ciphers: &str, suites: Option<&str>, expected: &str| {
@@ -162,7 +163,7 @@ async fn versions_and_ciphers_are_those_of_the_settings() {
         assert_eq!(established.summary, expected);
     };
     check(BOTH, "AES256", None, "TLSv1.3 connected with 128-bit TLS_AES_128_GCM_SHA256").await;
-    // The client would like the other one best.
+    // The client prefers the other suite.
     check(
         BOTH,
         "HIGH",
@@ -175,7 +176,7 @@ async fn versions_and_ciphers_are_those_of_the_settings() {
 }
 
 #[tokio::test]
-async fn without_common_ground_the_handshake_fails() {
+async fn the_handshake_fails_without_a_common_version_or_cipher() {
     let (files, ours) = (Files::new(), Authority::new("ours"));
     let server = files.server(&ours.issue(&named("mx", &["mx.example"])));
     let check = async |tls: ServerTls, expected: &str| {
@@ -197,7 +198,7 @@ async fn without_common_ground_the_handshake_fails() {
 }
 
 #[tokio::test]
-async fn a_client_that_asks_for_another_protocol_is_refused() {
+async fn a_client_with_another_alpn_protocol_is_rejected() {
     let (files, ours) = (Files::new(), Authority::new("ours"));
     let server = files.server(&ours.issue(&named("mx", &["mx.example"])));
     let check = async |protocols: &[&str], accepted: bool| {
@@ -222,7 +223,7 @@ async fn a_client_that_asks_for_another_protocol_is_refused() {
 }
 
 #[test]
-fn settings_that_cannot_work_are_refused() {
+fn unusable_settings_are_rejected() {
     let (files, ours) = (Files::new(), Authority::new("ours"));
     let good = files.server(&ours.issue(&named("mx", &["mx.example"])));
     let check = |tls: ServerTls, expected: &str| {
@@ -237,9 +238,9 @@ fn settings_that_cannot_work_are_refused() {
     let empty = Some(files.write("empty.pem", "nothing"));
     check(ServerTls { ca_file: empty, ..good.clone() }, "empty.pem: no certificate");
     let lonely = ServerTls { require_client_certificate: true, ..good.clone() };
-    check(lonely, "requiring client certificates needs a file of authorities");
+    check(lonely, "requiring client certificates needs a CA file");
     let listed = ServerTls { crl_file: Some(files.path("none.crl")), ..good.clone() };
-    check(listed.clone(), "revocation lists of clients need a file of authorities");
+    check(listed.clone(), "a CRL file for client certificates needs a CA file");
     let ca_file = Some(files.write("ca.pem", &ours.pem));
     check(ServerTls { ca_file: ca_file.clone(), ..listed }, "none.crl: No such file");
     let listed = |name: &str, text: &str| {
@@ -251,12 +252,12 @@ fn settings_that_cannot_work_are_refused() {
         listed("first.crl", FIRST_VERSION),
         "first.crl: the revocation list of /CN=old has version 1",
     );
-    // A string for a version that is off is nobody's concern.
+    // The cipher string of a disabled TLS version is ignored.
     let tls = ServerTls { versions: ONLY_1_3, ciphers: "RC4-SHA".to_owned(), ..good };
     assert!(server_config(&tls, false, &Arc::default()).is_ok());
 }
 
-/// A revocation list of `openssl ca` without `crlnumber`.
+/// A version 1 CRL, as `openssl ca` writes without `crlnumber`.
 const FIRST_VERSION: &str = "\
 -----BEGIN X509 CRL-----
 MIGSMDowCgYIKoZIzj0EAwIwDjEMMAoGA1UEAwwDb2xkFw0yNjEyMTcxNTU5MDha
@@ -266,19 +267,19 @@ UkSX4to=
 -----END X509 CRL-----
 ";
 
-/// What becomes of the handshake of a client that presents `certificate`.
+/// Whether the handshake succeeds for a client that presents `certificate`.
 async fn handshake(files: &Files, tls: &ServerTls, certificate: Option<&str>) -> bool {
     let mut settings = client();
     settings.certificate = certificate.map(|pem| files.certificate("client.pem", pem));
     let (pipe, accepting) = accept(tls, false);
     let connector = Connector::new(&settings, None).expect("client settings");
-    // In TLS 1.3 the client has finished before the server looks at its certificate.
+    // In TLS 1.3, the client finishes its handshake before the server checks its certificate.
     let _client = connector.connect(pipe, "mx.example", &Check::Record).await;
     accepting.await.unwrap().is_ok()
 }
 
 #[tokio::test]
-async fn where_a_certificate_is_required_only_one_that_verifies_gets_in() {
+async fn a_required_client_certificate_must_be_valid() {
     let (files, ours) = (Files::new(), Authority::new("ours"));
     let theirs = Authority::new("theirs");
     let client = named("client", &["client.example"]);
@@ -300,7 +301,7 @@ async fn where_a_certificate_is_required_only_one_that_verifies_gets_in() {
     check(Some(&theirs.issue(&client)), false).await;
     check(Some(&self_signed(&client)), false).await;
     check(Some(&ours.issue(&expired)), false).await;
-    // Clients may be named one by one. None of them lets others in.
+    // Client certificates can be pinned individually. A pinned certificate does not act as a CA.
     let partner = theirs.with(client.clone());
     requiring.ca_file = Some(files.write("partner.pem", &format!("{}{pinned}", partner.pem)));
     assert!(handshake(&files, &requiring, Some(&pinned)).await);
@@ -354,7 +355,7 @@ async fn a_revoked_certificate_does_not_verify() {
 }
 
 #[test]
-fn the_words_for_a_client_certificate_are_fixed() {
+fn verification_results_have_fixed_wording() {
     let (files, ours) = (Files::new(), Authority::new("ours"));
     let theirs = Authority::new("theirs");
     let mut tls = files.server(&ours.issue(&named("mx", &["mx.example"])));
@@ -390,7 +391,7 @@ fn the_words_for_a_client_certificate_are_fixed() {
 }
 
 #[tokio::test]
-async fn the_post_quantum_hybrid_is_taken_from_clients_that_send_it() {
+async fn the_post_quantum_hybrid_is_used_if_the_client_sends_its_key_share() {
     use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
     let (files, ours) = (Files::new(), Authority::new("ours"));
     let server = files.server(&ours.issue(&named("mx", &["mx.example"])));
@@ -413,7 +414,7 @@ async fn the_post_quantum_hybrid_is_taken_from_clients_that_send_it() {
     };
     check(&[X25519MLKEM768], rustls::NamedGroup::X25519MLKEM768).await;
     check(&[X25519MLKEM768, X25519], rustls::NamedGroup::X25519MLKEM768).await;
-    // Another round trip is not asked for.
+    // The server does not spend an extra round trip to get the hybrid.
     check(&[X25519, X25519MLKEM768], rustls::NamedGroup::X25519).await;
     check(&[X25519], rustls::NamedGroup::X25519).await;
     check(&[SECP384R1, SECP256R1], rustls::NamedGroup::secp384r1).await;

@@ -1,12 +1,12 @@
-//! Session tickets that every node of a cluster can open.
+//! TLS session tickets that every node of a cluster can decrypt.
 //!
-//! All nodes have the same secrets, and make the same keys of them: one per epoch of six hours and
-//! per listener's way with client certificates. A ticket carries the client's certificate past the
-//! verification, so the key depends on the authorities too: a listener with others, or that
-//! demands what another one only asks for, cannot open it.
+//! All nodes share the same secrets and derive the same keys from them: one for each six-hour epoch
+//! and each client certificate configuration. A resumed session skips verification of the client
+//! certificate, so the key also depends on the trusted CAs. A listener cannot decrypt a ticket from
+//! one that trusts other CAs, or that only requests a certificate where it requires one.
 //!
-//! A ticket is the key's name (4 bytes), a nonce (12 bytes), and the session under AES-256-GCM
-//! with the name as additional data.
+//! A ticket consists of the key name (4 bytes), a nonce (12 bytes), and the session encrypted with
+//! AES-256-GCM, with the key name as additional data.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,30 +18,30 @@ use convoy_base::clock::Timestamp;
 use rustls::server::ProducesTickets;
 use zeroize::Zeroizing;
 
-/// How long one key seals.
+/// How long one key is used to encrypt tickets.
 const EPOCH_MS: u64 = 6 * 3_600_000;
-/// Keys of so many epochs before the current one still open.
+/// The number of past epochs whose keys can still decrypt tickets.
 const EPOCHS_BACK: u64 = 2;
-/// Clients are told to forget a ticket after this time: even one that was made at the end of its
-/// epoch lives so long.
+/// The ticket lifetime announced to clients. Even a ticket issued at the end of its epoch stays
+/// valid this long.
 const LIFETIME_S: u32 = 12 * 3600;
-/// Sessions with longer chains of client certificates get no ticket.
+/// Maximum size of a session. One that is larger, because of a long client certificate chain, gets
+/// no ticket.
 const SESSION_MAX_BYTES: usize = 16 << 10;
 const NAME_LEN: usize = 4;
 const KEY_LEN: usize = 32;
 const SALT: &[u8] = b"convoy session tickets 1";
 
-/// A secret and from when it is used.
+/// A secret and the time from which it is used.
 struct Secret {
     from: Timestamp,
     secret: Zeroizing<[u8; 32]>,
 }
 
-/// The secrets of the cluster as they are known here. One per node; without any, no tickets are
-/// given out.
+/// This node's copy of the cluster's ticket secrets. While there are none, no tickets are issued.
 #[derive(Default)]
 pub struct TicketSecrets {
-    /// Oldest first.
+    /// The secrets, oldest first.
     known: ArcSwap<Vec<Secret>>,
 }
 
@@ -54,7 +54,7 @@ impl fmt::Debug for TicketSecrets {
 }
 
 impl TicketSecrets {
-    /// Takes other secrets to use: each with the time from which it is used.
+    /// Replaces the secrets. Each comes with the time from which it is used.
     pub fn replace(&self, secrets: impl IntoIterator<Item = (Timestamp, [u8; 32])>) {
         let secret = |(from, secret)| Secret { from, secret: Zeroizing::new(secret) };
         let mut known: Vec<Secret> = secrets.into_iter().map(secret).collect();
@@ -66,8 +66,8 @@ impl TicketSecrets {
         !self.known.load().is_empty()
     }
 
-    /// The key of an epoch, from the newest secret that was in use when the epoch began: nodes
-    /// that do not have the newest one yet agree on the epochs before it.
+    /// Derives the key of an epoch from the newest secret that was in use when the epoch began.
+    /// Nodes that have not received a newer secret yet therefore still agree on the earlier epochs.
     fn key(&self, epoch: u64, binding: &Binding) -> Option<Key> {
         let known = self.known.load();
         let began = Timestamp(epoch.saturating_mul(EPOCH_MS));
@@ -77,13 +77,14 @@ impl TicketSecrets {
     }
 }
 
-/// What a ticket is good for: a listener's way with client certificates.
+/// A hash of a listener's client certificate configuration. A ticket is valid only under the same
+/// binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Binding([u8; 32]);
 
 impl Binding {
-    /// Made of everything that decides about client certificates, in a fixed order: whether they
-    /// are asked for or demanded, and the content of every file of authorities.
+    /// Hashes all inputs that affect client certificate verification, in a fixed order: whether a
+    /// certificate is requested or required, and the contents of the CA and CRL files.
     #[must_use]
     pub fn of<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let mut context = digest::Context::new(&digest::SHA256);
@@ -102,7 +103,7 @@ struct Key {
     key: LessSafeKey,
 }
 
-/// Length of what HKDF gives.
+/// The output length for HKDF.
 struct Length(usize);
 
 impl hkdf::KeyType for Length {
@@ -125,7 +126,7 @@ impl Key {
     }
 }
 
-/// The tickets of one listener.
+/// Encrypts and decrypts the session tickets of one listener.
 #[derive(Debug)]
 pub struct Tickets {
     secrets: Arc<TicketSecrets>,
@@ -133,7 +134,7 @@ pub struct Tickets {
 }
 
 impl Tickets {
-    /// Tickets that only listeners with the same `binding` open.
+    /// Creates a ticketer whose tickets only listeners with the same `binding` can decrypt.
     #[must_use]
     pub const fn new(secrets: Arc<TicketSecrets>, binding: Binding) -> Self {
         Self { secrets, binding }
@@ -153,7 +154,8 @@ impl Tickets {
         Some([&key.name[..], &nonce, &sealed].concat())
     }
 
-    /// Clocks of nodes differ a little, so the next epoch's key opens as well.
+    /// Decrypts a ticket. The next epoch's key is also tried, to allow for clock skew between
+    /// nodes.
     fn open(&self, now: Timestamp, ticket: &[u8]) -> Option<Vec<u8>> {
         let (name, rest) = ticket.split_first_chunk::<NAME_LEN>()?;
         let (nonce, sealed) = rest.split_first_chunk::<NONCE_LEN>()?;

@@ -1,8 +1,9 @@
-//! Is a chain what clients need to verify it? Order, signatures, dates, completeness, names.
+//! Sanity checks for a configured certificate chain: order, signatures, validity dates,
+//! completeness and names.
 //!
-//! Judges and reads no file. A flaw that no client that verifies could overlook, and that time
-//! did not bring about, refuses the chain; the others are told, because a node has to start with
-//! a certificate that ran out.
+//! This module reads no files. A problem is fatal only if every verifying client would reject the
+//! chain and it does not depend on the time. All others are warnings, because a node must be able
+//! to start with an expired certificate.
 
 use convoy_base::clock::Timestamp;
 use rustls::crypto::aws_lc_rs;
@@ -14,118 +15,121 @@ use x509_parser::x509::X509Version;
 use super::summary::{self, one_line, parse};
 use crate::suite::error_text;
 
-/// Extension by which a certificate demands a stapled answer (RFC 7633).
+/// OID of the TLS Feature (must-staple) extension, which requires OCSP stapling (RFC 7633).
 const TLS_FEATURE: &str = "1.3.6.1.5.5.7.1.24";
-/// A certificate with less than this to live is warned of.
+/// A certificate that expires within this many seconds causes a warning.
 const SHORT_LIFE_S: i64 = 14 * 24 * 3600;
 
-/// What clients may stumble over. Names no file; the leaf is just "the certificate".
+/// A problem in a chain that may make peers reject it. The messages name no file, and call the leaf
+/// "the certificate".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Flaw {
-    /// Another key has signed it than that of the issuer behind it.
+    /// A certificate was not signed by the key of the next one in the chain.
     #[error(
-        "the signature on {subject} was not made by the key of {issuer}, which stands behind it"
+        "the signature on {subject} was not made by the key of {issuer}, which follows it in the \
+         chain"
     )]
     Signature {
-        /// Which certificate.
+        /// The subject of the certificate with the bad signature.
         subject: String,
-        /// The one behind it.
+        /// The subject of the next certificate in the chain.
         issuer: String,
     },
-    /// It has a signature of a kind that is old or rare.
-    #[error("the signature on {subject} is of a kind that clients do not accept ({kind})")]
+    /// A certificate has an obsolete or uncommon signature algorithm.
+    #[error("the signature on {subject} uses an algorithm that clients do not accept ({kind})")]
     OtherSignature {
-        /// Which certificate.
+        /// The subject of the certificate.
         subject: String,
-        /// Identifier of the algorithm.
+        /// The OID of the algorithm.
         kind: String,
     },
-    /// One that signs others may not.
-    #[error("{issuer} signs the certificate before it, but is not an authority")]
+    /// An issuer in the chain is not a CA.
+    #[error("{issuer} signs the certificate before it, but is not a CA")]
     NotAnAuthority {
-        /// Which certificate.
+        /// The subject of the issuer's certificate.
         issuer: String,
     },
-    /// Nothing connects it to the others.
-    #[error("{subject} does not belong to the chain and is sent in vain")]
+    /// A certificate is unrelated to the chain.
+    #[error("{subject} does not belong to the chain and is sent needlessly")]
     Stray {
-        /// Which certificate.
+        /// The subject of the unrelated certificate.
         subject: String,
     },
-    /// The chain ends where clients do not know how to go on.
+    /// The chain ends before it reaches a CA that clients know.
     #[error(
-        "the certificate of its issuer {issuer} is missing in the file: clients that verify \
-             will not find it"
+        "the certificate of its issuer {issuer} is missing from the file: clients cannot verify \
+         the chain"
     )]
     NoIssuer {
-        /// Who would come next.
+        /// The name of the missing issuer.
         issuer: String,
     },
-    /// Past its date.
+    /// A certificate has expired.
     #[error("{whose} has expired")]
     Expired {
-        /// Which certificate.
+        /// A phrase that identifies the certificate.
         whose: String,
     },
-    /// Before its date.
+    /// A certificate is not valid yet.
     #[error("{whose} is not valid yet")]
     NotYetValid {
-        /// Which certificate.
+        /// A phrase that identifies the certificate.
         whose: String,
     },
-    /// It will expire soon.
+    /// A certificate expires soon.
     #[error("{whose} expires on {day}")]
     ExpiresSoon {
-        /// Which certificate.
+        /// A phrase that identifies the certificate.
         whose: String,
-        /// `YYYY-MM-DD` in the local zone.
+        /// The expiry date as `YYYY-MM-DD`, in the local time zone.
         day: String,
     },
-    /// It is for other hosts.
+    /// The certificate does not cover this host's name.
     #[error("the certificate is not for {host}, but for {}", summary::some(names))]
     WrongName {
-        /// Where it is used.
+        /// The host name that the certificate should cover.
         host: String,
-        /// Whom it is for.
+        /// The names that it does cover.
         names: Vec<String>,
     },
-    /// It is for no host at all.
+    /// The certificate covers no host name.
     #[error(
-        "the certificate is for no host: it has no subjectAltName, and its common name does not \
-         count"
+        "the certificate is not valid for any host: it has no subjectAltName, and clients ignore \
+         the common name"
     )]
     NoName,
-    /// It says what it may be used for, and this is something else.
+    /// The certificate's extended key usage excludes its configured purpose.
     #[error(
-        "the certificate is not for {}: its extended key usage lacks {}, so that who verifies \
-         it refuses it", use_.whom(), use_.purpose()
+        "the certificate is not for {}: its extended key usage lacks {}, so peers that verify it \
+         will reject it", use_.whom(), use_.purpose()
     )]
     WrongUse {
-        /// What it is used for.
+        /// The configured purpose.
         use_: Use,
     },
-    /// It has something that not all clients understand.
+    /// The certificate has a feature that some clients do not support.
     #[error("some clients cannot use the certificate: {why}")]
     Unusable {
-        /// What the library says of it.
+        /// The error from the TLS library.
         why: String,
     },
-    /// It promises something that is not given.
+    /// The certificate requires OCSP stapling, which Convoy does not implement.
     #[error(
-        "the certificate wants an OCSP answer sent along (must-staple), which is not done: some \
-         clients refuse it"
+        "the certificate requires OCSP stapling (must-staple), which is not supported: some \
+         clients will reject it"
     )]
     Staple,
 }
 
-/// Who shows a certificate, and to whom.
+/// The purpose for which a certificate is configured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
-    /// A listener, to clients.
+    /// A listener presents it to clients.
     Server,
-    /// Deliveries, to other servers.
+    /// Outbound connections present it to other servers.
     Client,
-    /// A user, to this server, which compares it and asks no authority.
+    /// A user presents it to this server, which compares it with the configured copy and consults
+    /// no CA.
     User,
 }
 
@@ -146,21 +150,21 @@ impl Use {
 }
 
 impl Flaw {
-    /// Can nobody verify the chain, now and ever?
+    /// Whether no client can verify the chain, at any time.
     #[must_use]
     pub const fn is_fatal(&self) -> bool {
         matches!(self, Self::Signature { .. })
     }
 
-    /// Does it come and go with time?
+    /// Whether the problem depends on the current time.
     #[must_use]
     pub const fn is_of_time(&self) -> bool {
         matches!(self, Self::Expired { .. } | Self::NotYetValid { .. } | Self::ExpiresSoon { .. })
     }
 }
 
-/// Looks at a chain in the order in which it is sent. `is_root` tells whether clients know an
-/// authority of this name (DER) already.
+/// Checks a chain in the order in which it is sent. `is_root` returns whether clients already trust
+/// a CA with the given DER-encoded name.
 pub(crate) fn flaws(
     chain: &[CertificateDer<'_>],
     used: Use,
@@ -193,7 +197,8 @@ pub(crate) fn flaws(
     flaws
 }
 
-/// How many certificates from the leaf on are followed by their issuer's; judges each link.
+/// Checks each link of the chain. Returns the length of the linked prefix, in which every
+/// certificate is followed by its issuer's.
 fn links(chain: &[X509Certificate<'_>], flaws: &mut Vec<Flaw>) -> usize {
     for (n, pair) in chain.windows(2).enumerate() {
         let [subject, issuer] = pair else { continue };
@@ -222,21 +227,23 @@ fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
     certificate.subject().as_raw() == certificate.issuer().as_raw()
 }
 
-/// Is it that of the issuer of another one? Where that has two, this is another way to verify.
+/// Whether `one` is an issuer certificate for `of`. A second certificate for the same issuer offers
+/// an alternative verification path.
 fn is_issuer(one: &X509Certificate<'_>, of: &X509Certificate<'_>) -> bool {
     one.tbs_certificate.as_ref() != of.tbs_certificate.as_ref()
         && one.subject().as_raw() == of.issuer().as_raw()
 }
 
-/// Why the library, which is as strict as the strictest clients, does not read it. That it reads
-/// none of version 1, which `openssl x509 -req` makes, is its own affair.
+/// The reason why rustls, which is as strict as the strictest clients, cannot parse the
+/// certificate. X.509 version 1, which `openssl x509 -req` creates, is not reported, because that
+/// limitation is specific to rustls.
 fn unusable(der: &CertificateDer<'_>) -> Option<String> {
     let is_old = parse(der).is_some_and(|parsed| parsed.version() == X509Version::V1);
     let error = ParsedCertificate::try_from(der).err().filter(|_| !is_old)?;
     Some(error_text::words(&error))
 }
 
-/// What extensions of a leaf say against its use.
+/// Problems with the leaf's extensions for the configured purpose.
 fn wrong_use(leaf: &X509Certificate<'_>, used: Use) -> Vec<Flaw> {
     let mut flaws = Vec::new();
     if let Ok(Some(purposes)) = leaf.extended_key_usage() {
@@ -253,7 +260,7 @@ fn wrong_use(leaf: &X509Certificate<'_>, used: Use) -> Vec<Flaw> {
     flaws
 }
 
-/// Has the issuer's key made the signature? None where its kind cannot be checked.
+/// Whether the issuer's key made the signature. Returns `None` if the algorithm is not supported.
 pub(crate) fn is_signed_by(
     subject: &X509Certificate<'_>,
     issuer: &X509Certificate<'_>,
@@ -262,7 +269,8 @@ pub(crate) fn is_signed_by(
     let key = issuer.public_key();
     let (public, signature) = (&key.subject_public_key.data, &subject.signature_value.data);
     let all = aws_lc_rs::default_provider().signature_verification_algorithms.all;
-    // Version and serial number stand before the algorithm, which is given with its parameters.
+    // The algorithm identifier, including its parameters, comes after the version and the serial
+    // number.
     let mut fitting = all
         .iter()
         .filter(|known| begins(message, known.signature_alg_id().as_ref(), 40))
@@ -274,12 +282,13 @@ pub(crate) fn is_signed_by(
     }))
 }
 
-/// Does `part` stand in `der` after at most `most` bytes of headers and the like?
+/// Whether `part` occurs in `der` after at most `max_offset` bytes of leading data.
 pub(crate) fn begins(der: &[u8], part: &[u8], most: usize) -> bool {
     (2..=most).any(|at| der.get(at..).is_some_and(|rest| rest.starts_with(part)))
 }
 
-/// What is to be said about the dates, in seconds since 1970, of number `n` of a chain.
+/// Checks the validity period, in seconds since the epoch, of the certificate at index `n` of a
+/// chain.
 pub(crate) fn date(
     n: usize,
     subject: impl FnOnce() -> String,
@@ -304,14 +313,15 @@ pub(crate) fn date(
     }
 }
 
-/// The flaw of a set of which no certificate is for `host`.
+/// Returns a problem if none of the leaf certificates covers `host`.
 pub(crate) fn wrong_name<'a>(
     leaves: impl IntoIterator<Item = &'a CertificateDer<'a>>,
     host: &str,
 ) -> Option<Flaw> {
     let mut names = Vec::new();
     for leaf in leaves {
-        // Of one that cannot be read, more than its names is wrong.
+        // A certificate that cannot be parsed is reported separately, so do not also report its
+        // names.
         if summary::covers(leaf, host) || unusable(leaf).is_some() {
             return None;
         }

@@ -1,4 +1,4 @@
-//! Lists of certificates that their authorities have revoked.
+//! Certificate revocation lists (CRLs): loading them and checking certificates against them.
 
 use std::path::Path;
 
@@ -11,27 +11,29 @@ use x509_parser::revocation_list::CertificateRevocationList;
 use super::summary::{self, one_line};
 use crate::{TlsError, read};
 
-/// Why a file of revocation lists cannot be used.
+/// An error in a CRL file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CrlFault {
     /// There is no `BEGIN X509 CRL`.
     #[error("no revocation list in this file")]
     Empty,
-    /// A form from before 2002, without extensions; the authority is named.
+    /// A version 1 CRL, the format from before 2002 that has no extensions. The value is the
+    /// issuer's name.
     #[error(
         "the revocation list of {0} has version 1, which is not supported; openssl ca makes \
          version 2 with `crlnumber` in its configuration"
     )]
     FirstVersion(String),
-    /// A block is not what it says.
+    /// A PEM block is not a valid CRL.
     #[error("damaged revocation list{0}")]
     Damaged(String),
 }
 
-/// The lists of a PEM file; at least one. Other blocks are skipped.
+/// Loads the CRLs in a PEM file, skipping other blocks.
 ///
 /// # Errors
-/// When the file cannot be read, holds none, or one cannot be read.
+///
+/// Fails if the file cannot be read, contains no CRL, or contains an unusable one.
 pub(crate) fn load(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
     let failed = |fault| TlsError::Revocations { path: path.to_owned(), fault };
     let lists = CertificateRevocationListDer::pem_slice_iter(&read(path)?)
@@ -60,8 +62,8 @@ fn parse<'a>(list: &'a CertificateRevocationListDer<'_>) -> Option<CertificateRe
     x509_parser::parse_x509_crl(list.as_ref()).ok().map(|(_, list)| list)
 }
 
-/// What the lists say of a certificate that its issuer has signed, for those that webpki does not
-/// read. The lists are the operator's own, so nobody has to vouch for them.
+/// Checks the revocation status of a certificate that webpki cannot parse. The CRLs' signatures are
+/// not verified, because the operator supplied the files.
 pub(crate) fn check(
     lists: &[CertificateRevocationListDer<'_>],
     der: &CertificateDer<'_>,
@@ -85,7 +87,7 @@ pub(crate) fn check(
     }
 }
 
-/// Those past their date, by the authority: certificates that they should tell of do not verify.
+/// The issuers whose CRLs have expired. Certificates from those issuers fail verification.
 pub(crate) fn overdue(lists: &[CertificateRevocationListDer<'_>], now: Timestamp) -> Vec<String> {
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     let late = |list: &CertificateRevocationList<'_>| {

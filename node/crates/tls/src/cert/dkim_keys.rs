@@ -1,5 +1,5 @@
-//! The private keys that `domain-key` names: read with the configuration and good for as long as it
-//! is in force, whatever happens to the files.
+//! Loads the DKIM private keys that `domain-key` names. They are read with the configuration and
+//! stay in use as long as it does, even if the files change.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -12,12 +12,13 @@ use convoy_mailauth::dkim::Algorithm;
 use super::key;
 use crate::{KeyFault, TlsError};
 
-/// An RSA key that is not called short (RFC 8301 3.2).
+/// RSA keys with fewer bits cause a warning (RFC 8301 3.2).
 const ENOUGH_BITS: usize = 2048;
-/// What is certain to be said once need not be said for each of thousands of keys.
+/// Maximum number of errors, so that a problem is not repeated for thousands of keys.
 const ERRORS_MAX: usize = 100;
 
-/// Reads every key once. An error refuses the configuration: mail would go out unsigned.
+/// Reads each key file once. Any error rejects the configuration, because mail would otherwise go
+/// out unsigned.
 #[must_use]
 pub fn load(config: &Config) -> (SigningKeys, Vec<Diagnostic>) {
     let mut lines: Vec<&DomainKey> = config.domain_keys.all().collect();
@@ -41,9 +42,9 @@ pub fn load(config: &Config) -> (SigningKeys, Vec<Diagnostic>) {
             break;
         }
     }
-    errors.extend(open.warning("the files of", None));
-    let advice = "receivers may come to refuse such signatures: 2048 bits are recommended";
-    errors.extend(short.warning("so it is with", Some(advice)));
+    errors.extend(open.warning("likewise the files of", None));
+    let advice = "receivers may start to reject such signatures: 2048 bits are recommended";
+    errors.extend(short.warning("likewise", Some(advice)));
     (keys, errors)
 }
 
@@ -62,7 +63,8 @@ fn said(severity: Severity, line: &DomainKey, message: String, help: Option<Stri
     Diagnostic { severity, message, position: Some(line.position.clone()), width, help }
 }
 
-/// The same remark about several keys: made once, at the first of them.
+/// Collects a warning that applies to several keys, so that it is reported once, at the first of
+/// them.
 #[derive(Default)]
 struct Several<'a> {
     first: Option<(&'a DomainKey, String)>,
@@ -82,8 +84,8 @@ impl<'a> Several<'a> {
         let (line, remark) = self.first?;
         let others = match self.others {
             0 => String::new(),
-            1 => format!(" ({what} 1 other key, too)"),
-            n => format!(" ({what} {n} other keys, too)"),
+            1 => format!(" ({what} 1 other key)"),
+            n => format!(" ({what} {n} other keys)"),
         };
         let message = format!("{}: {remark}{others}", line.file.path.display());
         Some(said(Severity::Warning, line, message, help.map(str::to_owned)))
@@ -104,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_read_and_what_is_wrong_is_said_where_they_are_named() {
+    fn keys_are_loaded_and_problems_are_reported_at_their_directive() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name).display().to_string();
         for (name, algorithm) in [("a", "rsa:1024"), ("b", "rsa:1024"), ("c", "rsa:2048")] {
@@ -127,7 +129,7 @@ mod tests {
         let begins = format!("config:8:26: error: {gone}: No such file");
         assert!(said[0].starts_with(&begins), "{}", said[0]);
         let short = format!(
-            "config:1:25: warning: {a}: the RSA key has 1024 bits (so it is with 1 other key, too)"
+            "config:1:25: warning: {a}: the RSA key has 1024 bits (likewise 1 other key)"
         );
         assert!(said[1].starts_with(&short), "{}", said[1]);
     }

@@ -1,7 +1,7 @@
-//! Have files changed? By what the system tells of them, without reading.
+//! Change detection with debouncing for certificate files, based on file metadata alone.
 //!
-//! Files are replaced in several steps: the chain, then the key. So what has changed is to be read
-//! only when it has stayed the same for one look.
+//! Files are often replaced in several steps, such as the chain and then the key. So a change is
+//! loaded only after the files have stayed the same for one polling interval.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
@@ -10,28 +10,29 @@ use std::path::{Path, PathBuf};
 use convoy_config::Config;
 use convoy_config::settings::UserMethod;
 
-/// What the system tells of a file; none when it is not there.
+/// A file's inode, size, mtime and ctime, or `None` if it does not exist.
 type Stamp = Option<(u64, u64, i64, i64)>;
 
-/// Files as they are at one moment.
+/// A snapshot of the metadata of a set of files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stamps(Vec<(PathBuf, Stamp)>);
 
 impl Stamps {
-    /// The files that a configuration names for TLS. Looks at every queue that has settings of its own,
-    /// so this is to be asked once for a configuration.
+    /// Takes a snapshot of the TLS files that a configuration names. This visits every queue with
+    /// its own settings, so call it only once per configuration.
     #[must_use]
     pub fn named_by(config: &Config) -> Self {
         Self::of(files(config).into_iter())
     }
 
-    /// The same files as they are now.
+    /// Takes a new snapshot of the same files.
     #[must_use]
     pub fn again(&self) -> Self {
         Self::of(self.0.iter().map(|(path, _)| path.clone()))
     }
 
-    /// Follows links, so that a link that points elsewhere is a change.
+    /// Takes a snapshot of `files`. Symbolic links are followed, so that retargeting one counts as
+    /// a change.
     fn of(files: impl Iterator<Item = PathBuf>) -> Self {
         let stamped = |path: PathBuf| {
             let stamp = stamp(&path);
@@ -55,7 +56,7 @@ fn files(config: &Config) -> BTreeSet<PathBuf> {
         files.extend(more.map(|file| file.path.clone()));
         files.extend(tls.ca_file.iter().chain(&tls.crl_file).cloned());
     }
-    // Its certificates are those of listeners.
+    // Only the web monitor's CA file is needed, since it uses the listeners' certificates.
     files.extend(config.server.web.tls.iter().filter_map(|tls| tls.ca_file.clone()));
     for (domain, vmta) in config.representative_queues() {
         let tls = &config.queue(&domain, &vmta).tls;
@@ -70,28 +71,28 @@ fn files(config: &Config) -> BTreeSet<PathBuf> {
     files
 }
 
-/// When files that change are to be read.
+/// A debouncer that decides when changed files should be reloaded.
 #[derive(Debug, Default)]
 pub struct Settling<T> {
-    /// As they were when they were read.
+    /// The snapshot from the last reload.
     read: T,
-    /// As they were at the last look.
+    /// The snapshot from the last poll.
     seen: T,
 }
 
 impl<T: PartialEq + Clone> Settling<T> {
-    /// Files that have just been read.
+    /// Creates a debouncer for files that have just been loaded.
     pub fn new(read: T) -> Self {
         Self { seen: read.clone(), read }
     }
 
-    /// The files as they were when they were read.
+    /// The snapshot from the last reload.
     pub const fn last_read(&self) -> &T {
         &self.read
     }
 
-    /// Takes a look. True when something has changed since it was read, and not since the last
-    /// look; then it counts as read, whatever comes of it.
+    /// Records a new snapshot. Returns true if it differs from that of the last reload and equals
+    /// that of the previous poll. It then counts as loaded, even if the reload fails.
     pub fn look(&mut self, now: T) -> bool {
         let settled = now == self.seen && now != self.read;
         if settled {
@@ -107,17 +108,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_read_once_and_only_when_it_is_over() {
+    fn a_change_triggers_one_reload_after_it_has_settled() {
         let mut files = Settling::new(1);
         let looks: Vec<bool> =
             [1, 2, 3, 3, 3, 3, 4, 4, 3, 1, 1].into_iter().map(|now| files.look(now)).collect();
         let read: Vec<usize> = (0..looks.len()).filter(|n| looks[*n]).collect();
-        // What was refused once is not tried again until it changes; going back is a change.
+        // A rejected state is not retried until it changes again. Reverting to an earlier state
+        // counts as a change.
         assert_eq!(read, [3, 7, 10]);
     }
 
     #[test]
-    fn every_way_to_replace_a_file_is_a_change() {
+    fn every_way_of_replacing_a_file_is_detected() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
         std::fs::write(path("a"), "one").unwrap();
@@ -137,7 +139,7 @@ mod tests {
         };
         std::fs::write(path("new"), "uno").unwrap();
         std::fs::rename(path("new"), path("a")).unwrap();
-        assert!(changed(), "another file of the same size took its place");
+        assert!(changed(), "the file was replaced by one of the same size");
         std::fs::remove_file(path("link")).unwrap();
         std::os::unix::fs::symlink(path("b"), path("link")).unwrap();
         assert!(changed(), "the link points elsewhere");

@@ -1,4 +1,4 @@
-//! Certificates in use, as operators want to see them.
+//! Descriptions of the certificates in use, for display to operators.
 
 use std::path::{Path, PathBuf};
 
@@ -12,20 +12,20 @@ use super::summary::{self, one_line};
 use super::{chain, roots};
 use crate::Use;
 
-/// What a certificate says, and what there is to say about it.
+/// A description of a certificate chain, with warnings about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Facts {
-    /// The file that it comes from; empty where it comes from no file of the operator's.
+    /// The file that holds the certificate. Empty if it does not come from a configured file.
     pub path: PathBuf,
-    /// The leaf.
+    /// The leaf certificate.
     pub leaf: Link,
-    /// Host names and addresses that it is for.
+    /// The host names and addresses that the certificate covers.
     pub names: Vec<String>,
-    /// Kind of key: `ECDSA P-256`, `RSA 2048`, `Ed25519`.
+    /// The key type, such as `ECDSA P-256`, `RSA 2048` or `Ed25519`.
     pub key: String,
-    /// The certificates behind it, in the order in which they are sent.
+    /// The issuer certificates, in the order in which they are sent.
     pub issuers: Vec<Link>,
-    /// Each a phrase that names no file; without what comes and goes with time.
+    /// Warnings that do not depend on the current time. They do not name the file.
     warnings: Vec<String>,
     der: CertificateDer<'static>,
 }
@@ -33,22 +33,23 @@ pub struct Facts {
 /// One certificate of a chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
-    /// As for `openssl x509 -nameopt compat`.
+    /// The subject, formatted like `openssl x509 -nameopt compat`.
     pub subject: String,
-    /// The same for its issuer.
+    /// The issuer, in the same format as the subject.
     pub issuer: String,
-    /// Hexadecimal.
+    /// The serial number in hexadecimal.
     pub serial: String,
     /// SHA-256 over the certificate, as `openssl x509 -fingerprint -sha256` prints it.
     pub fingerprint: String,
-    /// Begin of validity.
+    /// Start of the validity period.
     pub from: Timestamp,
-    /// End of validity.
+    /// End of the validity period.
     pub until: Timestamp,
 }
 
 impl Facts {
-    /// Looks at a chain in the order in which it is sent. None when it is not one.
+    /// Describes a chain in the order in which it is sent. Returns `None` if it is empty or its
+    /// leaf is malformed.
     #[must_use]
     pub fn of(
         path: &Path,
@@ -72,7 +73,7 @@ impl Facts {
         })
     }
 
-    /// Notes of certificates that are all of one listener if none is for `host`.
+    /// Given all certificates of one listener, adds a warning to the first if none covers `host`.
     pub fn compare(set: &mut [Self], host: &str) {
         let flaw = chain::wrong_name(set.iter().map(|facts| &facts.der), host);
         if let (Some(flaw), Some(first)) = (flaw, set.first_mut()) {
@@ -80,13 +81,13 @@ impl Facts {
         }
     }
 
-    /// What operators should know at `now`, each a phrase that names no file.
+    /// All warnings that apply at `now`. They do not name the file.
     #[must_use]
     pub fn warnings(&self, now: Timestamp) -> Vec<String> {
         self.warnings.iter().cloned().chain(self.dates(now)).collect()
     }
 
-    /// What there is to say about the dates of the chain.
+    /// Warnings about the validity dates of the chain at `now`.
     pub fn dates(&self, now: Timestamp) -> impl Iterator<Item = String> {
         let links = std::iter::once(&self.leaf).chain(&self.issuers).enumerate();
         links.filter_map(move |(n, link)| {
@@ -97,7 +98,7 @@ impl Facts {
         })
     }
 
-    /// When the first certificate of the chain expires.
+    /// The earliest expiry time in the chain.
     #[must_use]
     pub fn until(&self) -> Timestamp {
         let ends = self.issuers.iter().map(|link| link.until);
@@ -125,7 +126,7 @@ fn fingerprint(der: &CertificateDer<'_>) -> String {
     digest.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().join(":")
 }
 
-/// Curves and edwards keys by their identifier.
+/// Key type names by the OID of the curve or algorithm.
 const KINDS: [(&str, &str); 4] = [
     ("1.2.840.10045.3.1.7", "ECDSA P-256"),
     ("1.3.132.0.34", "ECDSA P-384"),

@@ -1,9 +1,9 @@
-//! Certificate files: chain and private key in one PEM file, in any order, or the key in a file of
-//! its own.
+//! Loading of certificate files. The chain and private key may be in one PEM file, in any order, or
+//! the key may be in a separate file.
 //!
-//! Keys may be PKCS#1, SEC1 or PKCS#8, in clear or encrypted in PKCS#8 or the older way of
-//! RFC 1421. A decrypted key lives only inside the signing key; passwords and keys are never
-//! printed.
+//! Keys may be PKCS#1, SEC1 or PKCS#8, either unencrypted or encrypted with PKCS#8 or legacy PEM
+//! encryption (RFC 1421). A decrypted key is kept only inside the signing key. Passwords and keys
+//! are never printed.
 
 mod diagnose;
 mod dkim;
@@ -30,18 +30,18 @@ use self::encoding::parse;
 use super::summary;
 use crate::{TlsError, read};
 
-/// Why a certificate file cannot be used.
+/// An error in a certificate or key file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyFault {
-    /// The framing of PEM is broken.
+    /// The PEM framing is malformed.
     #[error("not a PEM file: {0}")]
     NotPem(&'static str),
-    /// It is of another form.
+    /// The file is in a recognized format other than PEM.
     #[error("this is {what}, not PEM; convert it with: {way}")]
     Foreign {
-        /// Which form.
+        /// The name of the format.
         what: &'static str,
-        /// A command that makes PEM of it.
+        /// A command that converts it to PEM.
         way: &'static str,
     },
     /// There is no `BEGIN CERTIFICATE`.
@@ -50,19 +50,19 @@ pub enum KeyFault {
     /// There is no private key.
     #[error("no private key in this file")]
     NoKey,
-    /// Nor is there the right one in a file of its own.
+    /// Neither the certificate file nor any key file has the matching private key.
     #[error("no private key in this file, and none of the key files belongs to its certificate")]
     KeyNotFound,
-    /// There is more than one, and nothing tells which is meant.
+    /// The file has several private keys, and it is ambiguous which one to use.
     #[error("more than one private key in this file")]
     SeveralKeys,
     /// The key is encrypted, and no password is configured.
     #[error("the private key is encrypted: a password is needed")]
     PasswordNeeded,
-    /// Decryption gives nonsense.
+    /// Decryption did not produce a valid key.
     #[error("wrong password or damaged private key")]
     WrongPassword,
-    /// An encryption that is too old, or unknown.
+    /// The key's encryption scheme is obsolete or unknown.
     #[error(
         "the private key is encrypted with {0}, which is not supported; \
          convert it with: openssl pkcs8 -topk8 -in OLD -out NEW"
@@ -71,21 +71,21 @@ pub enum KeyFault {
     /// An RSA key below 2048 bits.
     #[error("the RSA key has {0} bits; at least 2048 are needed")]
     TooSmall(usize),
-    /// A kind of key that cannot be used for TLS here.
+    /// The key type is not supported for TLS.
     #[error("{0} keys are not supported; use RSA, P-256, P-384, P-521 or Ed25519")]
     UnsupportedKind(String),
-    /// An EC key that describes its curve instead of naming it, or the certificate of such a one.
+    /// An EC key or its certificate has explicit curve parameters instead of a named curve.
     #[error(
-        "the curve of the EC key is spelled out (explicit parameters) where TLS needs its name; \
-         convert the key with: openssl ec -in OLD -param_enc named_curve -out NEW; a certificate \
-         with the same fault has to be issued anew"
+        "the EC key has explicit parameters, but TLS needs a named curve; convert the key with: \
+         openssl ec -in OLD -param_enc named_curve -out NEW; a certificate with explicit \
+         parameters must be reissued"
     )]
     UnnamedCurve,
     /// An RSA key below 1024 bits.
     #[error("the RSA key has {0} bits; DKIM needs at least 1024")]
     TooSmallForMail(usize),
-    /// A kind of key that has no place in DKIM.
-    #[error("{0} keys cannot sign mail: DKIM knows RSA and Ed25519")]
+    /// The key type is not supported for DKIM.
+    #[error("{0} keys cannot sign mail: DKIM supports only RSA and Ed25519")]
     NotForMail(String),
     /// The key cannot be parsed.
     #[error("damaged private key")]
@@ -93,33 +93,34 @@ pub enum KeyFault {
     /// A certificate cannot be parsed.
     #[error("damaged certificate")]
     DamagedCertificate,
-    /// No certificate of the file has the public key that belongs to the private key.
+    /// No certificate in the file matches the private key.
     #[error("the private key does not belong to the certificate")]
     Mismatch,
 }
 
-/// A certificate file ready for use.
+/// A loaded certificate chain with its key.
 #[derive(Debug)]
 pub struct Loaded {
-    /// Chain, the leaf first, and signing key.
+    /// The chain, leaf first, and the signing key.
     pub certified: Arc<CertifiedKey>,
-    /// What the operator should know, each a phrase that names no file.
+    /// Warnings for the operator. They do not name the certificate file.
     pub warnings: Vec<String>,
 }
 
-/// Reads a certificate file that holds its key.
+/// Loads a certificate file that also contains its key.
 ///
 /// # Errors
-/// Names the file and the cause.
+///
+/// Fails if the file is unusable. The error names the file and the cause.
 pub fn load(file: &CertificateFile) -> Result<Loaded, TlsError> {
     load_with(file, &[])
 }
 
-/// Reads a certificate file. Without a key in it, the one that belongs to it is taken from
-/// `key_files`.
+/// Loads a certificate file. If it contains no key, the matching one is taken from `key_files`.
 ///
 /// # Errors
-/// Names the file and the cause.
+///
+/// Fails if a file is unusable. The error names the file and the cause.
 pub fn load_with(
     file: &CertificateFile,
     key_files: &[CertificateFile],
@@ -148,7 +149,7 @@ pub fn load_with(
 /// A key, and the file that it was found in.
 type Found<'a> = (Arc<dyn SigningKey>, &'a Path);
 
-/// Reads key files until one has the key of a certificate in `chain`.
+/// Searches the key files for the key of a certificate in `chain`.
 fn key_elsewhere<'a>(
     chain: &[CertificateDer<'_>],
     key_files: &'a [CertificateFile],
@@ -163,7 +164,7 @@ fn key_elsewhere<'a>(
     Ok(None)
 }
 
-/// A private key is nobody's business beyond owner and group.
+/// Warns if the permissions of a private key file are wider than 0640.
 fn mode_warning(path: &Path) -> Option<String> {
     let mode = std::fs::metadata(path).ok()?.permissions().mode() & 0o777;
     let advice = "the private key can be read by others";
@@ -171,8 +172,8 @@ fn mode_warning(path: &Path) -> Option<String> {
         .then(|| format!("{advice}: its mode is {mode:04o}, should be 0640 or less"))
 }
 
-/// The key of a certificate in `chain`. Others may stand beside it: that of the certificate before,
-/// or of another kind.
+/// Finds the key that matches a certificate in `chain`. The file may also hold other keys, such as
+/// that of the previous certificate or one of another type.
 fn key_of(
     chain: &[CertificateDer<'_>],
     keys: Vec<Pem>,
@@ -198,8 +199,8 @@ fn unlock(key: Pem, file: &CertificateFile) -> Result<Arc<dyn SigningKey>, KeyFa
     signing_key(private_key(key, file.password.as_deref())?)
 }
 
-/// The first certificate that has the public half of `key`; the first of all when the library
-/// does not tell that half.
+/// The index of the first certificate whose public key matches `key`. If the crypto library cannot
+/// export the public key, the first certificate is assumed.
 fn certificate_of(
     chain: &[CertificateDer<'_>],
     key: &dyn SigningKey,
@@ -215,12 +216,12 @@ fn certificate_of(
     Ok(found)
 }
 
-/// Puts the certificate of the key first and the others in order behind it.
+/// Sorts the chain so that the key's certificate comes first, followed by its issuers.
 fn certify(
     mut chain: Vec<CertificateDer<'static>>,
     key: Arc<dyn SigningKey>,
 ) -> Result<Loaded, KeyFault> {
-    // Twice the same is no harm in a file, and of no use to clients.
+    // Remove duplicates, which are harmless in the file but useless to clients.
     let mut seen = HashSet::new();
     chain.retain(|der| seen.insert(der.clone()));
     let before = chain.clone();
@@ -230,12 +231,12 @@ fn certify(
     let chain = summary::in_order(chain);
     let mut warnings = Vec::new();
     if chain != before {
-        warnings.push("the certificates are not in order; sent in the right one".to_owned());
+        warnings.push("the certificates are not in order; they are sent in the correct order".to_owned());
     }
     Ok(Loaded { certified: Arc::new(CertifiedKey::new(chain, key)), warnings })
 }
 
-/// Takes the key out of its block, decrypting it when needed.
+/// Extracts the key from a PEM block, decrypting it if necessary.
 fn private_key(block: Pem, password: Option<&str>) -> Result<PrivateKeyDer<'static>, KeyFault> {
     let tag = block.tag().to_owned();
     let der = match block.headers().get("Proc-Type") {
@@ -267,12 +268,14 @@ fn decrypt_pkcs8(der: &[u8], password: &str) -> Result<Vec<u8>, KeyFault> {
         | pkcs8::Error::Asn1(_) => KeyFault::WrongPassword,
         _ => diagnose::unsupported_encryption(der),
     })?;
-    // A wrong password passes the padding once in 256 times: what comes out must be a key.
+    // A wrong password gives valid padding once in 256 tries, so also check that the result is a
+    // key.
     PrivateKeyInfoRef::try_from(plain.as_bytes()).map_err(|_| KeyFault::WrongPassword)?;
     Ok(plain.as_bytes().to_vec())
 }
 
-/// rustls wipes the bytes that it is given here. When it refuses a key it does not say why.
+/// Converts the key for rustls and wipes its bytes. rustls does not say why it rejects a key, so
+/// the cause is diagnosed here.
 fn signing_key(key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, KeyFault> {
     let key = Zeroizing::new(key);
     aws_lc_rs::sign::any_supported_type(&key).map_err(|_| diagnose::of(&key))

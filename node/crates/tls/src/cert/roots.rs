@@ -1,4 +1,4 @@
-//! Files of certificate authorities.
+//! Trust stores: CA certificates loaded from a file or from the system.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,18 +12,18 @@ use x509_parser::x509::X509Version;
 use super::summary;
 use crate::{TlsError, read};
 
-/// Why a file of authorities or certificates cannot be used.
+/// An error in a CA or certificate file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RootsFault {
     /// There is no `BEGIN CERTIFICATE`.
     #[error("no certificate in this file")]
     Empty,
-    /// A block is not what it says.
+    /// A PEM block is not a valid certificate.
     #[error("damaged certificate: {0}")]
     Damaged(String),
 }
 
-/// The authorities that a chain may end in.
+/// A set of trusted CAs and pinned certificates.
 #[derive(Debug)]
 pub struct Roots {
     store: Arc<RootCertStore>,
@@ -32,11 +32,12 @@ pub struct Roots {
 }
 
 impl Roots {
-    /// Reads a PEM file of one or more certificates. Bundles hold relics: what cannot be parsed is
-    /// skipped and counted.
+    /// Reads a PEM file with one or more certificates. CA bundles often contain obsolete entries,
+    /// so unparsable ones are skipped and counted.
     ///
     /// # Errors
-    /// When the file cannot be read or no certificate of it can be used.
+    ///
+    /// Fails if the file cannot be read or contains no usable certificate.
     pub fn load(path: &Path) -> Result<Self, TlsError> {
         let certificates = certificates(path)?;
         let (issuers, others): (Vec<_>, Vec<_>) = certificates.iter().cloned().partition(may_issue);
@@ -49,16 +50,16 @@ impl Roots {
         Ok(Self { store: Arc::new(store), certificates, skipped })
     }
 
-    /// The authorities that the system trusts. None when it has no list, or an empty one.
+    /// Loads the system's trusted CAs. Returns `None` if there are none.
     #[must_use]
     pub fn system() -> Option<Self> {
         let found = rustls_native_certs::load_native_certs();
         for error in &found.errors {
-            tracing::warn!("the system's certificate authorities: {error}");
+            tracing::warn!("cannot load some of the system's CA certificates: {error}");
         }
         let mut store = RootCertStore::empty();
         let (added, skipped) = store.add_parsable_certificates(found.certs);
-        // A server's own certificate is not looked for among thousands of authorities.
+        // Pinning is not supported for the system store, which may hold thousands of CAs.
         let certificates = Vec::new();
         (added > 0).then(|| Self { store: Arc::new(store), certificates, skipped })
     }
@@ -69,13 +70,13 @@ impl Roots {
         self.skipped
     }
 
-    /// The anchors for webpki; none where the file holds no authority.
+    /// The trust anchors for webpki. Empty if the file contains no CA.
     #[must_use]
     pub const fn store(&self) -> &Arc<RootCertStore> {
         &self.store
     }
 
-    /// Those of the file that may vouch for others.
+    /// The certificates in the file that may act as CAs.
     pub(crate) fn issuers(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
         self.certificates.iter().filter(|der| may_issue(der))
     }
@@ -86,9 +87,9 @@ impl Roots {
         &self.certificates
     }
 
-    /// Does the file hold exactly this certificate, and is it within its dates? webpki refuses an
-    /// authority as server, which is what a plain `openssl req -x509` makes; a file that names the
-    /// server's own certificate means that it is to be trusted.
+    /// Whether this exact certificate is in the file and within its validity period. webpki rejects
+    /// a CA certificate as an end entity, but a plain `openssl req -x509` creates one. Listing a
+    /// server's own certificate in the file pins it as trusted.
     pub(crate) fn pins(&self, end_entity: &CertificateDer<'_>, now: UnixTime) -> bool {
         self.certificates.iter().any(|known| known.as_ref() == end_entity.as_ref())
             && ParsedCertificate::try_from(end_entity).is_ok()
@@ -96,27 +97,28 @@ impl Roots {
     }
 }
 
-/// May it vouch for others? Who has the key of a server's or client's own certificate must not
-/// become an authority by being trusted, which is what an anchor is to webpki.
+/// Whether a certificate may act as a CA. webpki treats every trust anchor as a CA, so a pinned
+/// server or client certificate must not become one: the holder of its key could then issue trusted
+/// certificates.
 fn may_issue(der: &CertificateDer<'_>) -> bool {
-    // The store judges what cannot be read.
+    // Pass unparsable certificates on to the store, which skips and counts them.
     let Some(parsed) = summary::parse(der) else { return true };
     let self_issued = parsed.subject().as_raw() == parsed.issuer().as_raw();
     let signs = parsed.key_usage().ok().flatten().is_some_and(|usage| usage.value.key_cert_sign());
     match parsed.basic_constraints() {
         Ok(Some(constraints)) => constraints.value.ca,
-        // Old roots say nothing of it.
+        // Old root certificates have no basic constraints extension.
         Ok(None) => signs || self_issued && parsed.version() == X509Version::V1,
         Err(_) => false,
     }
 }
 
-/// Where systems keep the public authorities.
+/// Common locations of the system's CA bundle.
 const SYSTEM_BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
-/// Does this machine know an authority with this name (DER)? Clients elsewhere most likely know
-/// it, too. Reads a file.
+/// Whether the system's CA bundle has a CA with this DER-encoded name. If so, remote clients most
+/// likely trust it too. This reads a file.
 pub(crate) fn is_known_here(name: &[u8]) -> bool {
     let named = |der: &CertificateDer<'_>| {
         summary::parse(der).is_some_and(|known| known.subject().as_raw() == name)
@@ -125,10 +127,11 @@ pub(crate) fn is_known_here(name: &[u8]) -> bool {
     SYSTEM_BUNDLES.iter().any(holds)
 }
 
-/// The certificates of a PEM file, in its order; at least one. Other blocks are skipped.
+/// Loads the certificates of a PEM file in order, skipping other blocks.
 ///
 /// # Errors
-/// When the file cannot be read, holds none, or a block is not base64.
+///
+/// Fails if the file cannot be read, contains no certificate, or has a block that is not Base64.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let content = read(path)?;
     let failed = |fault| TlsError::Roots { path: path.to_owned(), fault };

@@ -1,4 +1,5 @@
-//! What logs and checks need to know of a certificate, without judging it.
+//! Parsing helpers for X.509 certificates: names, dates and chain order, for logs and checks.
+//! Nothing here verifies a certificate.
 
 use convoy_base::clock::Timestamp;
 use rustls::client::verify_server_name;
@@ -8,19 +9,19 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::x509::X509Name;
 
-/// Reads a certificate; none when it is not one.
+/// Parses a DER certificate. Returns `None` if it is malformed.
 pub(crate) fn parse<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
     x509_parser::parse_x509_certificate(der.as_ref()).ok().map(|(_, certificate)| certificate)
 }
 
-/// Is this a SubjectPublicKeyInfo and nothing else?
+/// Whether the data is exactly one `SubjectPublicKeyInfo`.
 pub(crate) fn is_public_key(der: &[u8]) -> bool {
     use x509_parser::prelude::FromDer as _;
     let parsed = x509_parser::x509::SubjectPublicKeyInfo::from_der(der);
     parsed.is_ok_and(|(rest, _)| rest.is_empty())
 }
 
-/// What is inside a DER SEQUENCE.
+/// The contents of a DER SEQUENCE, without tag and length.
 pub(crate) fn content(der: &[u8]) -> Option<&[u8]> {
     let (&tag, rest) = der.split_first()?;
     let (&length, rest) = rest.split_first()?;
@@ -35,7 +36,8 @@ pub(crate) fn content(der: &[u8]) -> Option<&[u8]> {
     (tag == 0x30 && rest.len() == length).then_some(rest)
 }
 
-/// The line for the log: `Cert: /C=US/CN=mx.example; issuer=/C=US/CN=Authority; verified=no`.
+/// Formats a certificate for the log: `Cert: /C=US/CN=mx.example; issuer=/C=US/CN=Authority;
+/// verified=no`.
 #[must_use]
 pub fn log_line(der: &CertificateDer<'_>, verified: bool) -> String {
     let verified = if verified { "yes" } else { "no" };
@@ -46,8 +48,8 @@ pub fn log_line(der: &CertificateDer<'_>, verified: bool) -> String {
     format!("Cert: {subject}; issuer={issuer}; verified={verified}")
 }
 
-/// A distinguished name as `openssl x509 -nameopt compat` writes it: `/C=US/O=Example/CN=mx`.
-/// Control characters, which the peer chooses, become `?`.
+/// Formats a distinguished name like `openssl x509 -nameopt compat`: `/C=US/O=Example/CN=mx`. The
+/// peer controls the name, so control characters are replaced with `?`.
 pub(crate) fn one_line(name: &X509Name<'_>) -> String {
     let registry = x509_parser::objects::oid_registry();
     let mut line = String::new();
@@ -63,7 +65,7 @@ pub(crate) fn one_line(name: &X509Name<'_>) -> String {
     line
 }
 
-/// The registry's short names of the usual attributes are long ones.
+/// Abbreviates the common attribute names, which the OID registry spells out in full.
 fn short_key(name: &str) -> String {
     let short = match name {
         "commonName" => "CN",
@@ -85,10 +87,10 @@ pub(crate) fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
     extension.value.general_names.iter().filter_map(name_text).collect()
 }
 
-/// Names that are repeated in a message: some certificates have hundreds.
+/// Maximum number of names to list in a message. Some certificates have hundreds.
 const NAMES_SHOWN: usize = 4;
 
-/// The first of these, and how many there are besides.
+/// Lists the first few names, followed by the number of remaining ones.
 pub(crate) fn some(names: &[String]) -> String {
     let shown = names[..names.len().min(NAMES_SHOWN)].join(", ");
     match names.len().saturating_sub(NAMES_SHOWN) {
@@ -104,7 +106,7 @@ fn name_text(name: &GeneralName<'_>) -> Option<String> {
         GeneralName::IPAddress(bytes) => {
             <[u8; 16]>::try_from(*bytes).ok().map(|b| std::net::Ipv6Addr::from(b).to_string())
         }
-        // Names of people, directories and other worlds say nothing about a host.
+        // Other name types, such as email addresses and directory names, do not identify a host.
         _ => None,
     }
 }
@@ -122,7 +124,7 @@ pub(crate) fn dates(der: &CertificateDer<'_>) -> Option<(i64, i64)> {
     Some((validity.not_before.timestamp(), validity.not_after.timestamp()))
 }
 
-/// When the first of these certificates expires; one that expired before 1970 counts as then.
+/// The earliest expiry time of these certificates. Times before 1970 are clamped to the epoch.
 #[must_use]
 pub fn expiry(certificates: &[CertificateDer<'_>]) -> Option<Timestamp> {
     let ends = certificates.iter().filter_map(dates).map(|(_, until)| until);
@@ -135,15 +137,15 @@ pub(crate) fn is_in_date(der: &CertificateDer<'_>, now: UnixTime) -> bool {
     dates(der).is_some_and(|(from, until)| from <= now && now <= until)
 }
 
-/// Would a client that verifies names take this certificate for `host`?
+/// Whether the certificate passes host name verification for `host`.
 pub(crate) fn covers(der: &CertificateDer<'_>, host: &str) -> bool {
     let name = ServerName::try_from(host).ok();
     let parsed = ParsedCertificate::try_from(der).ok();
     name.zip(parsed).is_some_and(|(name, parsed)| verify_server_name(&parsed, &name).is_ok())
 }
 
-/// Puts a chain into the order of RFC 5246 7.4.2: each certificate is followed by its issuer's.
-/// The first is taken as the leaf; what does not belong to its chain comes last.
+/// Sorts a chain as RFC 5246 7.4.2 requires, with each certificate followed by its issuer's. The
+/// first certificate is taken as the leaf, and unrelated certificates go last.
 pub(crate) fn in_order(chain: Vec<CertificateDer<'static>>) -> Vec<CertificateDer<'static>> {
     let mut rest = chain;
     let mut ordered = Vec::with_capacity(rest.len());
@@ -157,7 +159,7 @@ pub(crate) fn in_order(chain: Vec<CertificateDer<'static>>) -> Vec<CertificateDe
     ordered
 }
 
-/// Does the issuer's name in `certificate` fit the subject of `issuer`?
+/// Whether the issuer name in `certificate` matches the subject of `issuer`.
 pub(crate) fn issued(issuer: &CertificateDer<'_>, certificate: &CertificateDer<'_>) -> bool {
     match (parse(issuer), parse(certificate)) {
         (Some(issuer), Some(subject)) => issuer.subject().as_raw() == subject.issuer().as_raw(),

@@ -1,8 +1,8 @@
 use super::*;
 use crate::testing::{Authority, Files, named, self_signed};
 
-/// Checks a configuration in which `@` stands for the directory of `files`. What is found is
-/// `LINE: severity: message`, without the directory.
+/// Checks a configuration in which `@` stands for the directory of `files`. Returns each diagnostic
+/// as `LINE: severity: message`, with the directory replaced by `@`.
 fn found(files: &Files, text: &str) -> Vec<String> {
     let directory = files.path("").display().to_string();
     let directory = directory.trim_end_matches('/');
@@ -25,7 +25,7 @@ const LISTENER: &str = "host-name mx.host.example\n\
     smtp-server-tls-certificate @/server.pem\n";
 
 #[test]
-fn a_configuration_in_order_is_silent() {
+fn a_valid_configuration_has_no_diagnostics() {
     let files = Files::new();
     good(&files);
     let text = format!(
@@ -41,7 +41,7 @@ fn a_configuration_in_order_is_silent() {
 }
 
 #[test]
-fn files_that_do_not_load_are_errors_where_they_are_named() {
+fn unloadable_files_are_reported_at_their_directive() {
     let files = Files::new();
     good(&files);
     files.write("text", "no certificate");
@@ -66,7 +66,7 @@ fn files_that_do_not_load_are_errors_where_they_are_named() {
         "<virtual-mta one>\n<domain *>\nsmtp-tls-ca-file @/none\n</domain>\n</virtual-mta>\n",
         &["3: error: @/none: No such file or directory (os error 2)"],
     );
-    // One fault does not hide another.
+    // One error does not mask another.
     check(
         &format!(
             "{}smtp-server-tls-ciphers HIGH:@NONE\nsmtp-server-tls-ca-file @/text\n",
@@ -78,12 +78,12 @@ fn files_that_do_not_load_are_errors_where_they_are_named() {
             "5: error: @/text: no certificate in this file",
         ],
     );
-    // Nothing is asked of a section that does not use TLS.
+    // A section that does not use TLS is not checked.
     check("<domain *>\nuse-starttls no\nsmtp-tls-ca-file @/text\n</domain>\n", &[]);
 }
 
 #[test]
-fn cipher_lists_are_judged_where_they_are_given() {
+fn cipher_lists_are_reported_at_their_directive() {
     let files = Files::new();
     good(&files);
     let check = |text: &str, expected: &[&str]| assert_eq!(found(&files, text), expected);
@@ -116,7 +116,7 @@ fn cipher_lists_are_judged_where_they_are_given() {
 }
 
 #[test]
-fn certificates_that_will_surprise_are_warned_of() {
+fn date_and_name_problems_cause_warnings() {
     let files = Files::new();
     let check = |parameters: &rcgen::CertificateParams, expected: &[&str]| {
         files.write("server.pem", &self_signed(parameters));
@@ -143,13 +143,13 @@ fn certificates_that_will_surprise_are_warned_of() {
     );
     check(
         &named("mx.host.example", &[]),
-        &["3: warning: @/server.pem: the certificate is for no host: it has no subjectAltName, \
-           and its common name does not count"],
+        &["3: warning: @/server.pem: the certificate is not valid for any host: it has no \
+             subjectAltName, and clients ignore the common name"],
     );
 }
 
 #[test]
-fn every_certificate_and_key_file_of_a_listener_is_looked_at() {
+fn all_certificate_and_key_files_of_a_listener_are_checked() {
     let files = Files::new();
     good(&files);
     let root = Authority::new("root");
@@ -166,8 +166,8 @@ fn every_certificate_and_key_file_of_a_listener_is_looked_at() {
     check("smtp-server-tls-certificate @/alone.crt\nsmtp-server-tls-key @/alone.key\n", &[]);
     check(
         "smtp-server-tls-certificate @/torn.pem\n",
-        &["4: error: @/torn.pem: the signature on /CN=mx was not made by the key of /CN=middle, \
-           which stands behind it"],
+        &["4: error: @/torn.pem: the signature on /CN=mx was not made by the key of \
+             /CN=middle, which follows it in the chain"],
     );
     check(
         "smtp-server-tls-certificate @/alone.crt\nsmtp-server-tls-key @/other.key\n",
@@ -183,13 +183,13 @@ fn every_certificate_and_key_file_of_a_listener_is_looked_at() {
     files.write("root.pem", &root.pem);
     check(
         "smtp-server-tls-ca-file @/root.pem\nsmtp-server-tls-crl-file @/old.crl\n",
-        &["5: warning: @/old.crl: the revocation list of /CN=root is out of date: no certificate \
-           of its verifies"],
+        &["5: warning: @/old.crl: the revocation list of /CN=root is out of date: all \
+             certificates from this CA fail verification"],
     );
 }
 
 #[test]
-fn a_cipher_without_effect_is_shown_where_it_stands() {
+fn an_ineffective_cipher_is_reported_at_its_column() {
     let files = Files::new();
     good(&files);
     let directory = files.path("").display().to_string();
@@ -200,6 +200,6 @@ fn a_cipher_without_effect_is_shown_where_it_stands() {
     let place = found[0].position.as_ref().unwrap();
     assert_eq!((place.line(), place.column(), found[0].width), (4, 30, 3));
     let help = found[0].help.as_deref().unwrap();
-    assert!(help.starts_with("what is left: ECDHE-ECDSA-AES256-GCM-SHA384:"), "{help}");
+    assert!(help.starts_with("the list selects: ECDHE-ECDSA-AES256-GCM-SHA384:"), "{help}");
     assert!(!help.contains("AES128"), "{help}");
 }

@@ -1,4 +1,4 @@
-//! Why a handshake failed, in words for logs and delivery status.
+//! Outbound handshake errors, worded for logs and delivery status.
 
 use std::io;
 
@@ -8,34 +8,34 @@ use super::verify::{Fault, Finding};
 use crate::policy::Event;
 use crate::suite::error_text;
 
-/// A handshake that failed. A time-out is the caller's to notice.
+/// A failed outbound handshake. Timeouts are handled by the caller.
 #[derive(Debug, thiserror::Error)]
 pub enum HandshakeError {
-    /// The host's name can stand in no certificate.
+    /// The host name is not valid as a TLS server name.
     #[error("{0} is not a name that TLS can ask for")]
     InvalidName(String),
-    /// The server ended it with this alert.
+    /// The server aborted the handshake with this alert.
     #[error("the server ended the TLS handshake: {0}")]
     Alert(String),
-    /// The server's certificate did not verify, and it had to.
+    /// The server's certificate failed mandatory verification.
     #[error("{0}")]
     Certificate(Fault),
-    /// The server speaks TLS that cannot be spoken here, or none.
+    /// The server's TLS is incompatible, or its response is not TLS.
     #[error("{0}")]
     Protocol(String),
-    /// Proof by an authority is wanted, and none is known.
+    /// PKIX verification is required, but no CAs are available.
     #[error("no authorities are known to verify the server's certificate by")]
     NoAuthorities,
     /// The server closed the connection.
     #[error("the server closed the connection during the TLS handshake")]
     Closed,
-    /// The connection broke.
+    /// An I/O error occurred on the connection.
     #[error("the connection broke during the TLS handshake: {0}")]
     Io(io::Error),
 }
 
 impl HandshakeError {
-    /// What this means for [`crate::tls::policy::Situation::decide`].
+    /// The event to pass to the TLS policy decision.
     #[must_use]
     pub const fn event(&self) -> Event {
         match self {
@@ -49,7 +49,7 @@ impl HandshakeError {
         }
     }
 
-    /// Sorts what the library reports; the verifier's own finding is more precise.
+    /// Classifies an error from rustls, preferring the verifier's own, more precise result.
     pub(super) fn of(error: io::Error, finding: Finding) -> Self {
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
         match (inner, finding.fault) {

@@ -1,4 +1,4 @@
-//! One handshake with a server, which may be offered the session of an earlier connection.
+//! A single outbound handshake, which may offer a cached session for resumption.
 
 use std::sync::Arc;
 
@@ -16,30 +16,30 @@ use super::{Established, HandshakeError};
 use crate::cert::summary;
 use crate::suite::openssl_names::Negotiated;
 
-/// A handshake that is about to be made.
+/// A prepared handshake that has not started yet.
 pub struct Handshake {
     config: ClientConfig,
     name: ServerName<'static>,
     verifier: Arc<Verifier>,
     keeper: Option<Arc<Keeper>>,
-    /// When the certificate of the session that is offered was verified.
+    /// The time at which the certificate of the offered session was verified.
     verified_at: Option<Instant>,
 }
 
-/// The session of an earlier connection, offered to a server.
+/// A handle to the cached session that a handshake offers to the server.
 #[derive(Debug)]
 pub struct Offered(Arc<Keeper>);
 
 impl Offered {
-    /// The connection failed, maybe because of the session: for a while the server is offered none,
-    /// so that the next connection makes a full handshake.
+    /// Reports that the connection failed, possibly because of the offered session. Resumption with
+    /// this server is suspended for a while, so that the next connection performs a full handshake.
     pub fn failed(&self) {
         self.0.refuse();
     }
 }
 
 impl Handshake {
-    /// A full one whose session is not kept.
+    /// Creates a full handshake whose session is not cached.
     pub(super) const fn new(
         config: ClientConfig,
         name: ServerName<'static>,
@@ -48,7 +48,8 @@ impl Handshake {
         Self { config, name, verifier, keeper: None, verified_at: None }
     }
 
-    /// One whose session is kept; it offers the one that `keeper` has, if any.
+    /// Creates a handshake whose session is cached. It offers the session in `keeper`, if there is
+    /// one.
     pub(super) fn keeping(
         mut config: ClientConfig,
         name: ServerName<'static>,
@@ -62,17 +63,18 @@ impl Handshake {
         Self { config, name, verifier, keeper: Some(keeper), verified_at }
     }
 
-    /// The session that it offers. A connection that fails has not shown that the server's TLS is
-    /// broken then.
+    /// The offered session, if any. A failure of a connection that offered one does not prove that
+    /// the server's TLS is broken.
     #[must_use]
     pub fn offered(&self) -> Option<Offered> {
         self.verified_at.and(self.keeper.clone()).map(Offered)
     }
 
-    /// Makes it. The deadline is the caller's.
+    /// Performs the handshake. The caller must enforce a timeout.
     ///
     /// # Errors
-    /// After one the connection must not be used again.
+    ///
+    /// Fails if the handshake does. The connection must not be used afterwards.
     pub async fn run<S>(self, stream: S) -> Result<(TlsStream<S>, Established), HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,

@@ -1,9 +1,9 @@
-//! Sessions with servers that can be resumed.
+//! Client-side TLS session cache for resumption.
 //!
-//! A resumed session is not verified again, so what the full handshake has shown is kept with it:
-//! a session is stored together with the verifier that judged its certificate, and whoever takes
-//! the session takes the verifier. No two handshakes under way have the same one: a connection
-//! stores one session at most, and only when its own handshake is over.
+//! A resumed session is not verified again, so each session is stored with the verifier that holds
+//! the result of its full handshake, and taking the session also takes the verifier. Concurrent
+//! handshakes never share a verifier, because a connection stores at most one session, and only
+//! after its own handshake has finished.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -19,50 +19,49 @@ use rustls_pki_types::ServerName;
 
 use super::verify::Verifier;
 
-/// Servers of which sessions are kept.
+/// Maximum number of servers with cached sessions.
 const SERVERS_MAX: usize = 1024;
-/// Sessions of one server.
+/// Maximum number of cached sessions per server.
 const SESSIONS_MAX: usize = 4;
-/// What a certificate was worth is believed for so long.
+/// How long a verification result may be reused through resumption.
 const AGE_MAX: Duration = Duration::from_secs(3600);
 
-/// Whose session it is: the connector that made it, so its settings and policy, and the server.
+/// The cache key: the connector (and therefore its settings), the verification mode and the server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Key {
     pub(super) connector: u64,
-    /// It had to prove chain and name.
+    /// Whether chain and name verification was mandatory.
     pub(super) pkix: bool,
     pub(super) name: ServerName<'static>,
     pub(super) address: SocketAddr,
 }
 
-/// A session of either version.
+/// A TLS 1.2 or TLS 1.3 session.
 enum Session {
     Tls12(Box<Tls12ClientSessionValue>),
     Tls13(Box<Tls13ClientSessionValue>),
 }
 
-/// A session with the verifier that judged it.
+/// A cached session with the verifier of its full handshake.
 pub(super) struct Stored {
     session: Session,
-    /// The group that the server wants, so that it need not ask again.
+    /// The server's preferred key exchange group, which avoids a `HelloRetryRequest`.
     group: Option<NamedGroup>,
     verifier: Arc<Verifier>,
-    /// When its certificate was verified.
+    /// The time at which the certificate was verified.
     pub(super) full_at: Instant,
 }
 
-/// What is known of a server.
+/// The cache entry of one server.
 enum Server {
-    /// Newest last.
+    /// The cached sessions, newest last.
     Sessions(Vec<Stored>),
-    /// A connection that was to resume a session failed at that time: for a while it is not tried
-    /// again.
+    /// A resumption attempt failed at this time, so resumption is suspended for a while.
     Refuses(Instant),
 }
 
 impl Server {
-    /// Drops what is too old; gives whether anything is left.
+    /// Removes expired sessions. Returns whether the entry is still needed.
     fn expire(&mut self, now: Instant) -> bool {
         match self {
             Self::Refuses(at) => now < *at + AGE_MAX,
@@ -74,7 +73,7 @@ impl Server {
     }
 }
 
-/// All sessions of a node.
+/// The node's cache of outbound TLS sessions.
 #[derive(Default)]
 pub(super) struct Sessions {
     servers: Mutex<HashMap<Key, Server>>,
@@ -87,7 +86,7 @@ impl fmt::Debug for Sessions {
 }
 
 impl Sessions {
-    /// A session to resume; it is taken out, since each is good once.
+    /// Removes and returns a session to resume. Each session is used only once.
     pub(super) fn take(&self, key: &Key) -> Option<Stored> {
         let mut servers = self.servers.lock();
         let server = servers.get_mut(key)?;
@@ -119,7 +118,7 @@ impl Sessions {
         }
     }
 
-    /// A connection that offered a session failed.
+    /// Suspends resumption with a server after a connection that offered a session has failed.
     fn refuse(&self, key: &Key) {
         let mut servers = self.servers.lock();
         if servers.len() < SERVERS_MAX || servers.contains_key(key) {
@@ -132,7 +131,8 @@ impl Sessions {
     }
 }
 
-/// What one connection offers, and where its own session goes.
+/// The rustls session store of a single connection. It supplies the offered session and moves the
+/// new one into the shared cache.
 pub(super) struct Keeper {
     sessions: Arc<Sessions>,
     key: Key,
@@ -144,9 +144,10 @@ pub(super) struct Keeper {
 struct State {
     offered: Option<Session>,
     group: Option<NamedGroup>,
-    /// When the certificate was last verified; none until the handshake is over.
+    /// The time at which the certificate was last verified; `None` until the handshake has
+    /// finished.
     full_at: Option<Instant>,
-    /// The session that waits for the end of the handshake.
+    /// A new session that is held back until the handshake has finished.
     waiting: Option<Session>,
     stored: bool,
 }
@@ -158,26 +159,26 @@ impl fmt::Debug for Keeper {
 }
 
 impl Keeper {
-    /// For a connection that is judged by `verifier` and has nothing to offer.
+    /// Creates the store for a connection that has no session to offer.
     pub(super) fn new(sessions: Arc<Sessions>, key: Key, verifier: Arc<Verifier>) -> Self {
         let state = Mutex::new(State::default());
         Self { sessions, key, verifier, state }
     }
 
-    /// For a connection that offers a session.
+    /// Creates the store for a connection that offers a cached session.
     pub(super) fn offering(sessions: Arc<Sessions>, key: Key, taken: Stored) -> Self {
         let Stored { session, group, verifier, .. } = taken;
         let state = State { offered: Some(session), group, ..State::default() };
         Self { sessions, key, verifier, state: Mutex::new(state) }
     }
 
-    /// Who judges the server's certificate.
+    /// The verifier for the server's certificate.
     pub(super) const fn verifier(&self) -> &Arc<Verifier> {
         &self.verifier
     }
 
-    /// The handshake is over and its verdict was read: from now on the session may be taken by
-    /// others.
+    /// Marks the handshake as finished and its result as read. From now on, other connections may
+    /// take the session.
     pub(super) fn settle(&self, full_at: Instant) {
         let mut state = self.state.lock();
         state.full_at = Some(full_at);
@@ -186,7 +187,7 @@ impl Keeper {
         }
     }
 
-    /// The connection failed, maybe because of the session that was offered.
+    /// Reports that the connection failed, possibly because of the offered session.
     pub(super) fn refuse(&self) {
         self.sessions.refuse(&self.key);
     }

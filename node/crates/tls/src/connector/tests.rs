@@ -3,7 +3,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use super::*;
 use crate::testing::{Authority, Files, ONLY_1_2, accept, client, named, self_signed};
 
-/// One handshake with a server that has `certificate`, trusting `ca`.
+/// Performs one handshake with a server that presents `certificate`, trusting `ca`.
 async fn shake(
     certificate: &str,
     ca: Option<&str>,
@@ -20,7 +20,7 @@ async fn shake(
     connector.connect(pipe, host, &check).await.map(|(_, established)| established)
 }
 
-/// A certificate is judged the same whether the judgement counts or not.
+/// Checks that the verification result is the same whether or not it is enforced.
 async fn check_verdict(certificate: &str, ca: &str, expected: Verdict, fault: Option<Fault>) {
     let tolerant = shake(certificate, Some(ca), false, "mx.host.example").await.expect("tolerated");
     assert_eq!((tolerant.verdict, &tolerant.fault), (expected, &fault));
@@ -32,7 +32,7 @@ async fn check_verdict(certificate: &str, ca: &str, expected: Verdict, fault: Op
 }
 
 #[tokio::test]
-async fn certificates_are_judged_by_chain_date_and_name() {
+async fn certificates_are_verified_by_chain_date_and_name() {
     let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
     let good = named("mx", &["mx.host.example"]);
     let mut expired = good.clone();
@@ -61,8 +61,8 @@ async fn certificates_are_judged_by_chain_date_and_name() {
 }
 
 #[tokio::test]
-async fn a_server_certificate_named_as_its_own_authority_is_trusted() {
-    // What a plain `openssl req -x509` makes: an authority's certificate.
+async fn a_pinned_self_signed_certificate_is_trusted() {
+    // A plain `openssl req -x509` creates a CA certificate like this.
     let mut own = named("mx", &["mx.host.example"]);
     own.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let certificate = self_signed(&own);
@@ -72,7 +72,7 @@ async fn a_server_certificate_named_as_its_own_authority_is_trusted() {
 }
 
 #[tokio::test]
-async fn who_is_trusted_as_a_server_is_no_authority_over_others() {
+async fn a_pinned_server_certificate_does_not_act_as_a_ca() {
     let public = Authority::new("public");
     let other = public.with(named("other", &["other.example"]));
     let forged = other.issue(&named("mx", &["mx.host.example"]));
@@ -82,7 +82,7 @@ async fn who_is_trusted_as_a_server_is_no_authority_over_others() {
 }
 
 #[tokio::test]
-async fn without_authorities_any_certificate_is_untrusted_and_fine() {
+async fn without_cas_certificates_are_untrusted_but_accepted_unless_verifying() {
     let certificate = self_signed(&named("mx", &[]));
     let established = shake(&certificate, None, false, "mx.host.example").await.expect("tolerated");
     assert_eq!((established.verdict, established.fault), (Verdict::Untrusted, None));
@@ -93,7 +93,7 @@ async fn without_authorities_any_certificate_is_untrusted_and_fine() {
 }
 
 #[tokio::test]
-async fn names_go_to_the_server_and_addresses_do_not() {
+async fn sni_is_sent_for_names_but_not_for_addresses() {
     let files = Files::new();
     let server = files.server(&self_signed(&named("mx", &[])));
     let check = async |host: &str, expected: Option<&str>| {
@@ -113,7 +113,7 @@ async fn names_go_to_the_server_and_addresses_do_not() {
 }
 
 #[tokio::test]
-async fn failures_say_what_the_server_did() {
+async fn handshake_errors_describe_what_the_server_did() {
     let check = async |answer: &[u8], expected: &str| {
         let (pipe, mut server) = tokio::io::duplex(1 << 16);
         let answering = async {
@@ -137,7 +137,7 @@ async fn failures_say_what_the_server_did() {
 }
 
 #[test]
-fn connectors_are_kept_by_their_settings() {
+fn connectors_are_cached_by_settings() {
     let files = Files::new();
     let connectors = Connectors::default();
     let plain = connectors.get(&client()).expect("settings");
@@ -154,7 +154,7 @@ fn connectors_are_kept_by_their_settings() {
 }
 
 #[tokio::test]
-async fn every_connection_has_a_verdict_of_its_own() {
+async fn each_connection_has_its_own_verification_result() {
     let (files, ours) = (Files::new(), Authority::new("ours"));
     let good = files.server(&ours.issue(&named("mx", &["mx.host.example"])));
     let mut settings = client();

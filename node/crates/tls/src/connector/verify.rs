@@ -1,11 +1,13 @@
-//! The verifier of server certificates: it records what it finds, and enforces only when told to.
+//! The server certificate verifier. It always records the verification result, but enforces it only
+//! if the policy requires that.
 //!
-//! Where any certificate will do, anyone in the middle could present one of his own; then a
-//! signature that cannot be checked (X.509 version 1, an RSA key of 1024 bits, SHA-1) is no reason
-//! to fall back to clear text. It is recorded and tolerated. Where verification is demanded,
-//! nothing is tolerated.
+//! If any certificate is acceptable, a man in the middle could present its own anyway. So a
+//! signature that cannot be checked (X.509 version 1, a 1024-bit RSA key, SHA-1) is no reason to
+//! fall back to plaintext: it is recorded and tolerated. If verification is required, nothing is
+//! tolerated.
 //!
-//! Proof is a chain to an authority and the host's name, or a TLSA record.
+//! A server is authenticated either by a chain to a trusted CA together with its host name, or by a
+//! TLSA record.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,22 +25,22 @@ use crate::cert::summary;
 use crate::dane;
 use crate::policy::{Cause, Seen};
 
-/// What a peer's certificate is worth, in the words of Postfix's log.
+/// The trust level of a peer's certificate, named as in Postfix's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Verdict {
-    /// There was none.
+    /// The peer presented no certificate.
     #[default]
     Anonymous,
-    /// No chain to a configured authority, or none configured.
+    /// The chain does not lead to a trusted CA, or no CA is configured.
     Untrusted,
-    /// A chain, but not the name that was asked for.
+    /// The chain is valid, but the host name was not verified.
     Trusted,
-    /// Chain and name.
+    /// Both the chain and the host name are valid.
     Verified,
 }
 
 impl Verdict {
-    /// The word.
+    /// The label used in logs and accounting.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -56,47 +58,47 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Why a certificate did not verify.
+/// The reason why a certificate failed verification.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// Its issuer is not among the authorities.
+    /// The issuer is not a trusted CA.
     #[error("the certificate's issuer {issuer} is not trusted")]
     UnknownIssuer {
-        /// The issuer's name, as for `openssl x509`.
+        /// The issuer's name, formatted like `openssl x509`.
         issuer: String,
     },
-    /// It is its own issuer.
+    /// The certificate is self-signed.
     #[error("the certificate is self-signed")]
     SelfSigned,
-    /// Past its date.
+    /// The certificate has expired.
     #[error("the certificate has expired")]
     Expired,
-    /// Before its date.
+    /// The certificate is not valid yet.
     #[error("the certificate is not valid yet")]
     NotYetValid,
-    /// It names other hosts.
+    /// The certificate does not cover the host name.
     #[error("the certificate is not for {expected} but for {}", summary::some(presented))]
     WrongName {
-        /// The host that was asked for.
+        /// The expected host name.
         expected: String,
         /// Names in subjectAltName.
         presented: Vec<String>,
     },
-    /// It names no host in subjectAltName. The common name is not looked at (RFC 9525).
+    /// The certificate has no host name in subjectAltName. The common name is ignored (RFC 9525).
     #[error("the certificate for {expected} has no subjectAltName{}", cn(common_name.as_deref()))]
     NoName {
-        /// The host that was asked for.
+        /// The expected host name.
         expected: String,
-        /// The common name, which other programs would have compared.
+        /// The common name, which other software might have matched.
         common_name: Option<String>,
     },
-    /// No TLSA record names it, nor an authority that issued it.
+    /// No TLSA record matches the certificate or a CA in its chain.
     #[error("the certificate matches no TLSA record")]
     NoTlsaRecord,
-    /// The peer's signature over the handshake is wrong or of a kind that cannot be checked.
+    /// The peer's handshake signature is invalid or of a type that cannot be checked.
     #[error("the peer's signature cannot be verified")]
     Signature,
-    /// Something else in the certificate.
+    /// Any other defect of the certificate.
     #[error("the certificate cannot be used: {0}")]
     Other(String),
 }
@@ -107,7 +109,7 @@ fn cn(common_name: Option<&str>) -> String {
 }
 
 impl Fault {
-    /// For the decision and reports.
+    /// Classifies the failure for the policy decision and TLS reports.
     #[must_use]
     pub const fn cause(&self) -> Cause {
         match self {
@@ -119,7 +121,7 @@ impl Fault {
         }
     }
 
-    /// Reads the library's answer about `end_entity`.
+    /// Converts a rustls error about `end_entity`.
     pub(crate) fn of(error: &Error, end_entity: &CertificateDer<'_>) -> Self {
         let Error::InvalidCertificate(error) = error else {
             return Self::Other(error.to_string());
@@ -134,8 +136,8 @@ impl Fault {
                 Self::name(&expected.to_str(), end_entity)
             }
             CertificateError::BadSignature => Self::Signature,
-            // webpki's name for an authority's certificate that a server presents as its own:
-            // that is what a plain `openssl req -x509` makes.
+            // webpki reports this when a server presents a CA certificate as its own, which is what
+            // a plain `openssl req -x509` creates.
             CertificateError::Other(other) if other.to_string() == "CaUsedAsEndEntity" => {
                 Self::unknown_issuer(end_entity)
             }
@@ -163,14 +165,15 @@ impl Fault {
     }
 }
 
-/// What one handshake showed.
+/// The verification result of one handshake.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Finding {
-    /// Chain, name and signature together.
+    /// The combined result of the chain, name and signature checks.
     pub verdict: Verdict,
-    /// Why the verdict is not better; none without authorities to verify against.
+    /// The reason why verification failed. `None` if it succeeded or there are no CAs to verify
+    /// against.
     pub fault: Option<Fault>,
-    /// The TLSA record that the certificate matches by, as a zone file has it.
+    /// The TLSA record that the certificate matched, in zone file format.
     pub record: Option<String>,
 }
 
@@ -179,7 +182,7 @@ impl Finding {
         Self { verdict: Verdict::Untrusted, ..Self::default() }
     }
 
-    /// For the decision.
+    /// The result as input for the TLS policy decision.
     #[must_use]
     pub fn seen(&self) -> Seen {
         match (&self.record, self.verdict) {
@@ -192,19 +195,19 @@ impl Finding {
     }
 }
 
-/// What a certificate has to prove.
+/// The verification that a server's certificate must pass.
 #[derive(Clone, Debug)]
 pub enum Check {
-    /// Nothing: what is found is recorded.
+    /// None. The result is only recorded.
     Record,
-    /// Chain and name.
+    /// The chain and host name must be valid.
     Pkix,
-    /// A TLSA record.
+    /// A TLSA record must match.
     Tlsa(Arc<dane::Check>),
 }
 
 impl Check {
-    /// Does a handshake fail without the proof?
+    /// Whether a verification failure aborts the handshake.
     pub(crate) const fn is_strict(&self) -> bool {
         match self {
             Self::Record => false,
@@ -213,12 +216,12 @@ impl Check {
     }
 }
 
-/// Verifies for one connection, and keeps what it found for those that resume its session: they
-/// never come here.
+/// The verifier for one connection. It keeps its result for connections that resume the session,
+/// since rustls does not verify those.
 #[derive(Debug)]
 pub(crate) struct Verifier {
     pub(crate) roots: Option<Arc<Roots>>,
-    /// Ends the handshake without proof.
+    /// The verification that must succeed for the handshake to continue.
     pub(crate) check: Check,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
     pub(crate) finding: Arc<Mutex<Finding>>,
@@ -241,7 +244,8 @@ impl Verifier {
         verify_server_cert_signed_by_trust_anchor(&parsed, store, intermediates, now, algorithms)
     }
 
-    /// Notes a signature that failed; it counts unless tolerated.
+    /// Records a failed handshake signature, and returns the error only if verification is
+    /// required.
     fn signature(
         &self,
         result: Result<HandshakeSignatureValid, Error>,
@@ -258,7 +262,8 @@ impl Verifier {
     }
 }
 
-/// How the library is told that no TLSA record matches; [`Finding::fault`] says why.
+/// The error to give rustls if no TLSA record matches. The actual reason is in
+/// `VerifyResult::fault`.
 fn no_record() -> Error {
     Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure)
 }
@@ -339,7 +344,8 @@ impl ServerCertVerifier for Verifier {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         let mut schemes = self.algorithms.supported_schemes();
         if !self.check.is_strict() {
-            // Servers that sign with nothing newer end the handshake unless these are offered.
+            // Servers that support only SHA-1 signatures abort the handshake unless these are
+            // offered.
             schemes.extend([SignatureScheme::RSA_PKCS1_SHA1, SignatureScheme::ECDSA_SHA1_Legacy]);
         }
         schemes

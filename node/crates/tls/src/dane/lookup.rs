@@ -1,5 +1,5 @@
-//! What DNSSEC says of a mail exchanger: which questions, in which order, and what follows
-//! (RFC 7672 2.2).
+//! DANE lookup for an MX host: the sequence of DNSSEC queries and the resulting DANE state (RFC
+//! 7672 2.2).
 
 use std::net::IpAddr;
 
@@ -9,29 +9,30 @@ use convoy_dns::tlsa::Tlsa;
 use super::Check;
 use crate::policy::Dane;
 
-/// What was found for one host.
+/// The result of the DANE lookup for one host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// For the decision.
+    /// The DANE state, as input for the TLS policy decision.
     pub state: Dane,
-    /// The name is beyond doubt: the exchanger's record is signed, or there is none.
+    /// Whether the host name cannot have been forged: the MX record is signed, or no MX record is
+    /// involved.
     pub sound_route: bool,
-    /// Where records were found: the name to ask the server for.
+    /// The TLSA base domain, under which the records were found. It is sent in SNI.
     pub base: String,
-    /// All of them, also those that cannot be used.
+    /// All TLSA records, including unusable ones.
     pub records: Vec<Tlsa>,
-    /// What to verify by, when the state is [`Dane::Usable`].
+    /// The certificate check, if the state is [`Dane::Usable`].
     pub check: Option<Check>,
-    /// What was learned, step by step.
+    /// A human-readable trace of the lookup steps.
     pub steps: Vec<String>,
 }
 
-/// A host as the route has it.
+/// The host to look up, as routing determined it.
 #[derive(Clone, Copy, Debug)]
 pub struct Target<'a> {
-    /// The domain whose mail exchanger it is; none when it was named by the configuration.
+    /// The domain that has this host as an MX, or `None` if the configuration names the host.
     pub domain: Option<&'a str>,
-    /// Its name, lower case.
+    /// The host name, in lower case.
     pub host: &'a str,
     /// The address that is connected to.
     pub address: IpAddr,
@@ -39,8 +40,8 @@ pub struct Target<'a> {
     pub port: u16,
 }
 
-/// Asks. Never fails: what cannot be answered is [`Dane::Bogus`], so that nothing can be had by
-/// suppressing an answer.
+/// Performs the lookup. It never fails: an unanswered query gives [`Dane::Bogus`], so that an
+/// attacker cannot force a downgrade by suppressing an answer.
 pub async fn find(resolver: &dyn Validate, target: Target<'_>) -> Found {
     let mut search = Search { resolver, target, found: Found::none(target.host) };
     if target.host.parse::<IpAddr>().is_ok() {
@@ -81,7 +82,7 @@ impl Search<'_> {
         self.found.steps.push(step);
     }
 
-    /// The state; or the answer that was missing.
+    /// Returns the DANE state, or a description of the step that failed.
     async fn run(&mut self) -> Result<Dane, String> {
         if !self.exchanger_is_signed().await? {
             return Ok(Dane::Absent);
@@ -100,7 +101,7 @@ impl Search<'_> {
         Ok(Dane::Absent)
     }
 
-    /// A host that an unsigned record names may be anybody's.
+    /// Whether the MX record is signed. An unsigned one could point to an attacker's host.
     async fn exchanger_is_signed(&mut self) -> Result<bool, String> {
         let Some(domain) = self.target.domain else {
             self.found.sound_route = true;
@@ -116,13 +117,13 @@ impl Search<'_> {
         if security == Security::Secure && !named {
             return Err(format!("{host} is not among the exchangers of {domain}"));
         }
-        // Without an exchanger the domain's own name is the host's. No other is: who can forge answers
-        // could name a host of his own in one, and take it back in the next.
+        // Without MX records, only the domain itself is a valid host. An attacker could otherwise
+        // name a host in one forged answer and deny all MX records in the next.
         self.found.sound_route = security == Security::Secure || (records.is_empty() && named);
         Ok(security == Security::Secure)
     }
 
-    /// Names under which TLSA records may be, the best first.
+    /// The candidate TLSA base domains, in order of preference.
     async fn bases(&mut self) -> Result<Vec<String>, String> {
         let host = self.target.host.to_owned();
         let ipv6 = self.target.address.is_ipv6();
@@ -131,7 +132,8 @@ impl Search<'_> {
         let SignedHost { addresses, canonical } = answer.map_err(missing(&host, kind))?;
         let Signed { records, security } = addresses;
         self.say(format!("{host} {kind}: {} ({security})", count(records.len())));
-        // That a host has no address any more is said by whoever wants no other question asked.
+        // An empty answer is also an error, since an attacker could forge one to prevent the TLSA
+        // query.
         let must_be_there = security == Security::Secure || records.is_empty();
         if must_be_there && !records.contains(&self.target.address) {
             return Err(format!("{} is not among the addresses of {host}", self.target.address));

@@ -14,7 +14,7 @@ fn algorithms() -> WebPkiSupportedAlgorithms {
     rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms
 }
 
-/// A chain of three: server, issuer, root.
+/// A chain of three certificates: server, intermediate and root.
 struct Chain {
     all: Vec<CertificateDer<'static>>,
 }
@@ -50,7 +50,7 @@ impl Chain {
         Tlsa { usage, selector, matching, data }
     }
 
-    /// Is the chain with this many certificates taken?
+    /// Verifies the first `sent` certificates of the chain against the records.
     fn passes(&self, records: &[Tlsa], sent: usize) -> Result<(), Fault> {
         let names = vec!["mx.host.example".to_owned(), "host.example".to_owned()];
         let check = Check::new(records, names).expect("usable records");
@@ -63,7 +63,7 @@ fn good() -> CertificateParams {
 }
 
 #[test]
-fn the_servers_own_certificate_matches_by_every_selector_and_digest() {
+fn dane_ee_matches_with_every_selector_and_digest() {
     let (ours, theirs) = (Chain::new(&good()), Chain::new(&good()));
     for selector in 0..2 {
         for matching in 0..SHA.len() as u8 {
@@ -76,7 +76,7 @@ fn the_servers_own_certificate_matches_by_every_selector_and_digest() {
 }
 
 #[test]
-fn neither_names_nor_dates_count_for_the_servers_own_certificate() {
+fn dane_ee_ignores_names_and_dates() {
     let mut expired = named("mx", &["other.example"]);
     expired.not_after = rcgen::date_time_ymd(2020, 1, 1);
     let chain = Chain::new(&expired);
@@ -85,7 +85,7 @@ fn neither_names_nor_dates_count_for_the_servers_own_certificate() {
 }
 
 #[test]
-fn an_authority_vouches_for_the_chain_below_it() {
+fn dane_ta_verifies_the_chain_below_the_anchor() {
     let chain = Chain::new(&good());
     for of in 1..3 {
         for selector in 0..2 {
@@ -96,12 +96,13 @@ fn an_authority_vouches_for_the_chain_below_it() {
             }
         }
     }
-    // The server's own certificate is no authority over itself.
+    // The server's own certificate cannot be its trust anchor.
     for (selector, matching) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
         let own = chain.record(2, selector, matching, 0);
         assert_eq!(chain.passes(&[own], 3), Err(Fault::NoTlsaRecord));
     }
-    // A digest of what is not sent says nothing; a whole certificate or key does.
+    // A digest cannot match a certificate that the server omits, but a full certificate or key can
+    // serve as the anchor.
     assert_eq!(chain.passes(&[chain.record(2, 0, 1, 2)], 2), Err(Fault::NoTlsaRecord));
     assert_eq!(chain.passes(&[chain.record(2, 0, 0, 2)], 2), Ok(()));
     assert_eq!(chain.passes(&[chain.record(2, 1, 0, 2)], 2), Ok(()));
@@ -109,7 +110,7 @@ fn an_authority_vouches_for_the_chain_below_it() {
 }
 
 #[test]
-fn names_are_the_hosts_and_the_domains() {
+fn dane_ta_accepts_the_host_name_or_the_domain() {
     for (name, taken) in [
         ("mx.host.example", true),
         ("host.example", true),
@@ -122,14 +123,14 @@ fn names_are_the_hosts_and_the_domains() {
         let wrong = matches!(result, Err(Fault::WrongName { .. }));
         assert_eq!(wrong, !taken);
     }
-    // The common name does not count.
+    // The common name is ignored.
     let chain = Chain::new(&named("mx.host.example", &[]));
     let result = chain.passes(&[chain.record(2, 1, 1, 1)], 3);
     assert!(matches!(result, Err(Fault::NoName { .. })), "{result:?}");
 }
 
 #[test]
-fn records_that_cannot_be_used_are_left_out() {
+fn unusable_records_are_ignored() {
     let chain = Chain::new(&good());
     let usable = chain.record(3, 1, 1, 0);
     assert!(is_usable(&usable));
@@ -150,14 +151,14 @@ fn records_that_cannot_be_used_are_left_out() {
 }
 
 #[test]
-fn only_the_strongest_digest_of_a_kind_counts() {
+fn only_the_strongest_digest_per_usage_and_selector_is_used() {
     let (ours, theirs) = (Chain::new(&good()), Chain::new(&good()));
     let weak = ours.record(3, 1, 1, 0);
     let strong_of_another = theirs.record(3, 1, 2, 0);
     let records = [weak.clone(), strong_of_another.clone()];
     assert_eq!(ours.passes(&records, 3), Err(Fault::NoTlsaRecord));
     assert_eq!(select(&records), std::slice::from_ref(&strong_of_another));
-    // Another selector, another usage and the data itself are other kinds.
+    // Records with another selector or usage, and full-match records, do not compete with a digest.
     let other_selector = theirs.record(3, 0, 2, 0);
     assert_eq!(ours.passes(&[weak.clone(), other_selector], 3), Ok(()));
     assert_eq!(ours.passes(&[weak, theirs.record(2, 1, 2, 1)], 3), Ok(()));

@@ -1,16 +1,17 @@
-//! The TXT record at `_mta-sts.<domain>`: whether there is a policy, and which version of it.
+//! The MTA-STS TXT record at `_mta-sts.<domain>`, which announces that a policy exists and gives
+//! its id.
 
-/// What the TXT records say.
+/// What a domain's MTA-STS TXT records announce.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Announced {
-    /// There is no policy: no such record, or several.
+    /// There is no policy, because there is no valid record or more than one.
     Nothing,
-    /// There is one, of this version.
+    /// There is a policy with this id.
     Version(String),
 }
 
-/// The version that TXT records announce. Other records at the name do not count; two of
-/// MTA-STS count as none (RFC 8461 3.1).
+/// Extracts the policy id from TXT records. Unrelated records are ignored, and multiple MTA-STS
+/// records count as none (RFC 8461 3.1).
 pub fn announced<'a>(records: impl IntoIterator<Item = &'a str>) -> Announced {
     let is_ours = |record: &&str| is_sts(record);
     let mut ours = records.into_iter().filter(is_ours);
@@ -24,7 +25,7 @@ fn is_sts(record: &str) -> bool {
     record.split(';').next().is_some_and(|first| first.trim_end_matches([' ', '\t']) == "v=STSv1")
 }
 
-/// The first `id`, 1 to 32 letters and digits.
+/// The record's first `id`, if it consists of 1 to 32 letters and digits.
 fn version(record: &str) -> Option<&str> {
     let mut fields = record.split(';').skip(1).map(|field| field.trim_matches([' ', '\t']));
     let id = fields.find_map(|field| field.strip_prefix("id="))?;
@@ -37,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_announces_a_version_or_nothing() {
+    fn only_a_single_valid_record_announces_a_policy() {
         let check = |records: &[&str], expected: Option<&str>| {
             let expected =
                 expected.map_or(Announced::Nothing, |id| Announced::Version(id.to_owned()));

@@ -4,7 +4,7 @@ const GOOD: &str =
     "version: STSv1\nmode: enforce\nmx: mail.example.com\nmx: *.example.net\nmax_age: 604800\n";
 
 #[test]
-fn the_example_of_the_standard_is_read() {
+fn the_rfc_example_is_parsed() {
     let policy = Policy::parse(&GOOD.replace('\n', "\r\n")).unwrap();
     assert_eq!(policy, Policy::parse(GOOD).unwrap());
     assert_eq!(policy.mode, Mode::Enforce);
@@ -14,13 +14,13 @@ fn the_example_of_the_standard_is_read() {
 }
 
 #[test]
-fn what_a_policy_writes_it_reads() {
+fn a_formatted_policy_parses_back() {
     let policy = Policy::parse(GOOD).unwrap();
     assert_eq!(Policy::parse(&policy.lines().join("\n")).unwrap(), policy);
 }
 
 #[test]
-fn forms_that_are_good_and_forms_that_are_not() {
+fn valid_and_invalid_policies() {
     let check = |text: &str, expected: Result<(Mode, u64, usize), PolicyFault>| {
         let found = Policy::parse(text).map(|p| (p.mode, p.max_age.as_secs(), p.mx.len()));
         assert_eq!(found, expected, "{text:?}");
@@ -73,7 +73,7 @@ fn a_wildcard_covers_exactly_one_label() {
 }
 
 #[test]
-fn random_texts_are_read_or_refused_and_what_is_read_can_be_written() {
+fn random_policies_are_rejected_or_round_trip() {
     use proptest::prelude::*;
     let line = prop_oneof![
         Just("version: STSv1".to_owned()),

@@ -1,21 +1,21 @@
-//! What happens, and what is to be done: the two sides of the decision.
+//! The events and outcomes of the TLS policy decision.
 
 use convoy_message::Status;
 
 use super::{Clear, ResultType};
 
-/// Why a certificate did not verify.
+/// The reason why a certificate failed verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Cause {
-    /// It leads to no trusted authority.
+    /// The chain does not lead to a trusted CA.
     Untrusted,
-    /// It is past its date, or before.
+    /// The certificate has expired or is not valid yet.
     Expired,
-    /// It is for other names.
+    /// The certificate does not cover the host name.
     WrongName,
-    /// No TLSA record matches it.
+    /// No TLSA record matches the certificate.
     Tlsa,
-    /// Its signature or something else in it.
+    /// The signature is bad, or the certificate has another defect.
     Other,
 }
 
@@ -31,65 +31,65 @@ impl Cause {
     }
 }
 
-/// What a finished handshake is worth.
+/// The verification result of a completed handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Seen {
     /// A TLSA record matches.
     Matched,
-    /// Chain and name are good.
+    /// The chain and host name are valid.
     Verified,
-    /// Neither; the connection is encrypted all the same.
+    /// Verification failed, but the connection is encrypted.
     Unverified(Cause),
 }
 
-/// What happened, or is about to.
+/// An event during TLS negotiation that requires a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Event {
     /// The reply to EHLO lists STARTTLS.
     Offered,
-    /// The reply to EHLO does not list STARTTLS, or EHLO was refused.
+    /// The reply to EHLO does not list STARTTLS, or EHLO was rejected.
     NotOffered,
-    /// STARTTLS was answered with 4xx or 5xx; the session goes on in clear.
+    /// The server replied to STARTTLS with 4xx or 5xx, so the session is still in plaintext.
     Refused,
-    /// The handshake failed, bytes came between the 220 reply and the handshake, or STARTTLS was
-    /// answered with nonsense.
+    /// The handshake failed, data arrived between the 220 reply and the handshake, or the reply to
+    /// STARTTLS was malformed.
     HandshakeFailed,
-    /// The handshake was ended because the certificate did not verify.
+    /// The handshake was aborted because the certificate failed verification.
     Unverified(Cause),
-    /// The handshake is done.
+    /// The handshake completed.
     Secured(Seen),
 }
 
-/// What to do next.
+/// The action that the session takes next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Step {
     /// Send STARTTLS.
     StartTls,
-    /// Go on in clear on this connection.
+    /// Continue in plaintext on this connection.
     ClearHere(Clear),
-    /// Close, connect again, and speak in clear. The host is to be remembered as broken.
+    /// Reconnect and continue in plaintext. The host is recorded as having broken TLS.
     ClearOnNewConnection(Clear),
-    /// Go on inside TLS.
+    /// Continue over TLS.
     GoOn,
-    /// Nothing is said to this host; the next one is tried.
+    /// Skip this host and try the next one.
     Leave(Leave),
 }
 
-/// How a host is given up.
+/// The reason for skipping a host, and its effect on the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Leave {
-    /// When no host is left, the message bounces; else it waits.
+    /// Whether the message bounces, rather than being deferred, if no other host is left.
     pub bounces: bool,
-    /// Enhanced status.
+    /// The enhanced status code.
     pub status: Status,
-    /// What is wrong with it.
+    /// A phrase that describes the failure.
     pub reason: &'static str,
-    /// Why the message does not go to it in clear.
+    /// A phrase to append to `reason` that says why there is no fallback to plaintext.
     pub held: &'static str,
 }
 
 impl Leave {
-    /// For logs and delivery status, a phrase without a full stop.
+    /// The full explanation for logs and delivery status, without a full stop.
     #[must_use]
     pub fn text(&self) -> String {
         format!("{}{}", self.reason, self.held)
@@ -100,34 +100,34 @@ impl Leave {
     }
 }
 
-/// What the domain's owner is told (RFC 8460).
+/// The result to count in the domain's TLS report (RFC 8460).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Told {
-    /// Nothing: not decided yet, or encryption was not wanted here.
+    /// Nothing is counted: the result is not known yet, or the domain's policy does not apply.
     Nothing,
-    /// Encrypted as the policy asks.
+    /// The session was encrypted as the policy requires.
     Success,
-    /// Not so.
+    /// The session did not meet the policy.
     Failure(ResultType),
 }
 
-/// The answer.
+/// The result of the TLS policy decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Decision {
-    /// What to do.
+    /// The next action.
     pub step: Step,
-    /// What is reported of this connection.
+    /// The result to count for this connection in TLS reports.
     pub told: Told,
 }
 
-/// What the certificate has to prove.
+/// The certificate verification that a policy requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Demand {
-    /// Nothing: anything found is only recorded.
+    /// None. The verification result is only recorded.
     Nothing,
-    /// Chain and name.
+    /// The chain and host name must be valid.
     Pkix,
-    /// A TLSA record.
+    /// A TLSA record must match.
     Tlsa,
 }
 
@@ -135,12 +135,13 @@ pub(super) const fn leave(leave: Leave, result: ResultType) -> Decision {
     Decision { step: Step::Leave(leave), told: Told::Failure(result) }
 }
 
-/// `4.7.detail`: 4 is "security features not supported", 5 "cryptographic failure" (RFC 3463 3.8).
+/// Defers with status `4.7.detail`: 4 is "security features not supported", and 5 is "cryptographic
+/// failure" (RFC 3463 3.8).
 pub(super) const fn wait(detail: u16, reason: &'static str) -> Leave {
     Leave { bounces: false, status: Status(4, 7, detail), reason, held: "" }
 }
 
-/// `5.7.10`: "encryption needed" (RFC 8689 4.2.1).
+/// Bounces with status `5.7.10`, "encryption needed" (RFC 8689 4.2.1).
 pub(super) const fn bounce(reason: &'static str) -> Leave {
     Leave { bounces: true, status: Status(5, 7, 10), reason, held: "" }
 }

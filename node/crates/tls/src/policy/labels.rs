@@ -1,39 +1,41 @@
-//! The words in which accounting, logs and `mtactl` say how a connection was protected and why.
+//! The labels with which accounting, logs and `mtactl` describe a connection's TLS policy and the
+//! reason for plaintext.
 
 use std::fmt;
 
 use super::Level;
 
-/// The policy that decided.
+/// The policy that determined a connection's TLS requirements.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Applied {
     /// `use-starttls no`.
     #[default]
     None,
-    /// Opportunistic.
+    /// Opportunistic TLS.
     May,
-    /// Opportunistic, with `smtp-tls-ca-file`.
+    /// Opportunistic TLS with `smtp-tls-ca-file`.
     MayVerify,
     /// `require-starttls yes`.
     Encrypt,
     /// `require-starttls yes` with `smtp-tls-ca-file`.
     Verify,
-    /// TLSA records that can be used.
+    /// DANE with usable TLSA records.
     Dane,
-    /// TLSA records of which none can be used.
+    /// DANE with only unusable TLSA records.
     DaneUnusable,
-    /// An MTA-STS policy that is enforced.
+    /// An MTA-STS policy in `enforce` mode.
     Sts,
-    /// An MTA-STS policy that is only tried out, beside the configured level.
+    /// An MTA-STS policy in `testing` mode, together with the configured level.
     StsTesting,
     /// The sender's REQUIRETLS.
     RequireTls,
-    /// The configured level: the sender's `TLS-Required: no` set the domain's policy aside.
+    /// The configured level alone, because the sender's `TLS-Required: no` overrode the domain's
+    /// policy.
     SetAside,
 }
 
 impl Applied {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 11] = [
         Self::None,
         Self::May,
@@ -58,7 +60,7 @@ impl Applied {
         }
     }
 
-    /// The word.
+    /// The label used in accounting and logs.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -83,25 +85,25 @@ impl fmt::Display for Applied {
     }
 }
 
-/// Why a connection is in clear.
+/// The reason why a connection is in plaintext.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Clear {
     /// `use-starttls no`.
     Off,
     /// The server does not offer STARTTLS.
     NotOffered,
-    /// It answered STARTTLS with a refusal.
+    /// The server rejected STARTTLS.
     Refused,
     /// The handshake failed.
     HandshakeFailed,
-    /// The certificate did not verify.
+    /// The certificate failed verification.
     Unverified,
-    /// The host is remembered as one whose handshakes fail.
+    /// The host is known to fail TLS handshakes.
     Remembered,
 }
 
 impl Clear {
-    /// The reason alone.
+    /// The reason as a short phrase, such as `not offered`.
     #[must_use]
     pub const fn reason(self) -> &'static str {
         match self {
@@ -114,7 +116,7 @@ impl Clear {
         }
     }
 
-    /// The words.
+    /// The full label, such as `Clear (not offered)`.
     #[must_use]
     pub const fn words(self) -> &'static str {
         match self {

@@ -1,38 +1,39 @@
-//! Which messages may go over a connection that is open already.
+//! Connection reuse: whether an open connection meets the TLS requirements of a message.
 //!
-//! Connections are shared by the messages of a queue, and only some of these ask for more
-//! (RFC 8689). A message that does goes over a shared connection that gives it, and else over one
-//! that is opened for it.
+//! The messages of a queue share connections, but only some of them request REQUIRETLS (RFC 8689).
+//! Such a message uses a shared connection if that qualifies, and otherwise gets a new one.
 
 use convoy_message::RequireTls;
 
 use super::{Applied, Demand, Situation};
 
-/// What an open connection gives.
+/// The security properties of an open connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Protection {
-    /// The server has proved who it is, by DANE or by its certificate's chain and name.
+    /// Whether the server was authenticated, by DANE or by its certificate's chain and name.
     pub authenticated: bool,
-    /// Its name is beyond doubt; see [`super::Situation::sound_route`].
+    /// Whether the host name cannot have been forged: it is configured, is the domain itself, or
+    /// comes from a signed MX record or an MTA-STS policy.
     pub sound_route: bool,
-    /// It lists REQUIRETLS inside TLS.
+    /// Whether the server advertises REQUIRETLS after STARTTLS.
     pub offers: bool,
 }
 
-/// Why a message may not go over a connection.
+/// The reason why a connection cannot carry a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Unfit {
-    /// The server has not proved who it is.
+    /// The server or its host name is not authenticated.
     Unproved,
-    /// It does not promise to keep the message protected.
+    /// The server does not advertise REQUIRETLS.
     NotOffered,
 }
 
 impl Protection {
-    /// May a message with this wish go over the connection?
+    /// Checks whether the connection may carry a message with this TLS requirement.
     ///
     /// # Errors
-    /// What is lacking.
+    ///
+    /// Returns the property that the connection lacks.
     pub const fn carries(self, require: RequireTls) -> Result<(), Unfit> {
         match require {
             RequireTls::Unasked | RequireTls::NotRequired => Ok(()),
@@ -45,22 +46,23 @@ impl Protection {
     }
 }
 
-/// How far the server of an open connection has proved who it is.
+/// How the server of an open connection was authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Proof {
-    /// In clear.
+    /// The connection is in plaintext.
     Clear,
-    /// Not at all, or not more than it had to.
+    /// The connection is encrypted, but the server was not authenticated beyond what the policy
+    /// required.
     Encrypted,
-    /// By its certificate's chain and name.
+    /// The certificate's chain and name were verified.
     Chain,
-    /// By a TLSA record.
+    /// The certificate matched a TLSA record.
     Tlsa,
 }
 
 impl Situation {
-    /// Does a connection that was opened for another domain do for one in this situation? The host and
-    /// the settings are the same.
+    /// Whether a connection that was opened for another domain, with the same host and settings,
+    /// satisfies these inputs.
     #[must_use]
     pub const fn accepts(&self, proof: Proof) -> bool {
         let Ok(rule) = self.admits() else { return false };
@@ -68,7 +70,8 @@ impl Situation {
             Applied::Dane => matches!(proof, Proof::Tlsa),
             Applied::Sts | Applied::RequireTls => matches!(proof, Proof::Chain),
             Applied::DaneUnusable if matches!(proof, Proof::Clear) => false,
-            // What the settings ask for was found then, unless a record took its place.
+            // The configured level was already enforced when the connection was opened, unless DANE
+            // replaced PKIX verification.
             Applied::None
             | Applied::May
             | Applied::MayVerify
@@ -91,7 +94,7 @@ mod tests {
     use crate::policy::{Dane, Level, Sts};
 
     #[test]
-    fn a_domain_that_asks_for_proof_does_not_take_a_connection_without() {
+    fn a_connection_is_reused_only_if_its_authentication_meets_the_policy() {
         use Proof::{Chain, Clear, Encrypted, Tlsa};
         let plain = Situation {
             level: Level::May,
@@ -124,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_wish_for_tls_makes_a_difference() {
+    fn only_requiretls_restricts_connection_reuse() {
         for bits in 0..8 {
             let protection = Protection {
                 authenticated: bits & 1 != 0,

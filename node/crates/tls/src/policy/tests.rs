@@ -1,4 +1,5 @@
-//! Every combination of everything that bears on the decision, and what must hold of each.
+//! Exhaustive test of the TLS policy decision: invariants are checked for every combination of
+//! inputs and events.
 
 use std::fmt::Write as _;
 
@@ -83,7 +84,7 @@ fn the_table_is_complete() {
 }
 
 #[test]
-fn never_in_clear_where_tls_is_needed() {
+fn plaintext_is_never_used_where_tls_is_required() {
     every(|situation, event, decision| {
         let heeds = situation.heeds_domain();
         let needed = matches!(situation.level, Level::Encrypt | Level::Verify)
@@ -97,7 +98,7 @@ fn never_in_clear_where_tls_is_needed() {
 }
 
 #[test]
-fn usable_records_are_the_only_proof_where_they_exist() {
+fn with_usable_tlsa_records_only_a_match_is_accepted() {
     every(|situation, event, decision| {
         if situation.dane == Dane::Usable && situation.heeds_domain() {
             let goes_on = decision.step == Step::GoOn;
@@ -107,20 +108,20 @@ fn usable_records_are_the_only_proof_where_they_exist() {
 }
 
 #[test]
-fn bogus_answers_stop_everything_and_never_downgrade() {
+fn bogus_dnssec_answers_defer_and_never_downgrade() {
     every(|situation, event, decision| {
         if situation.dane == Dane::Bogus && situation.heeds_domain() {
             let Step::Leave(leave) = decision.step else {
                 panic!("{situation:?} {event:?} {decision:?}");
             };
-            assert!(!leave.bounces, "the answer may be another one tomorrow");
+            assert!(!leave.bounces, "a DNSSEC failure may be temporary");
             assert_eq!(decision.told, Told::Failure(ResultType::DnssecInvalid));
         }
     });
 }
 
 #[test]
-fn a_policy_that_is_tried_out_stops_nothing() {
+fn a_testing_or_unfetchable_sts_policy_blocks_nothing() {
     every(|situation, event, decision| {
         if let Sts::Testing { .. } | Sts::Failed(_) = situation.sts {
             let without = Situation { sts: Sts::None, ..*situation };
@@ -130,7 +131,7 @@ fn a_policy_that_is_tried_out_stops_nothing() {
 }
 
 #[test]
-fn an_enforced_policy_wants_its_own_hosts_and_a_good_certificate() {
+fn an_enforced_sts_policy_requires_a_listed_host_and_a_valid_certificate() {
     every(|situation, event, decision| {
         let Sts::Enforce { names } = situation.sts else { return };
         if situation.heeds_domain() && !matches!(situation.dane, Dane::Usable | Dane::Bogus) {
@@ -143,7 +144,7 @@ fn an_enforced_policy_wants_its_own_hosts_and_a_good_certificate() {
 }
 
 #[test]
-fn tls_required_no_lowers_only_what_the_domain_asks() {
+fn tls_required_no_overrides_only_the_domains_policy() {
     every(|situation, event, decision| {
         if situation.require == RequireTls::NotRequired {
             let configured = Situation {
@@ -159,7 +160,7 @@ fn tls_required_no_lowers_only_what_the_domain_asks() {
 }
 
 #[test]
-fn what_a_sender_requires_is_given_or_returned() {
+fn requiretls_mail_is_sent_securely_or_not_at_all() {
     every(|situation, event, decision| {
         if situation.require != RequireTls::Required {
             return;
@@ -173,7 +174,8 @@ fn what_a_sender_requires_is_given_or_returned() {
             Step::Leave(Leave { bounces: true, status, .. }) => {
                 assert_eq!(status, Status(5, 7, 10), "{situation:?} {event:?}");
             }
-            // What may be otherwise tomorrow, and what the domain itself forbids.
+            // Deferral is allowed only for a DNSSEC failure, which may be temporary, and for a host
+            // that the domain's policy excludes.
             Step::Leave(_) => assert!(
                 situation.dane == Dane::Bogus || situation.sts == Sts::Enforce { names: false },
                 "{situation:?} {event:?}"
@@ -197,7 +199,7 @@ fn credentials_are_never_exposed_by_a_failure() {
 }
 
 #[test]
-fn a_broken_connection_is_not_spoken_on_again() {
+fn a_connection_is_never_used_after_a_failed_handshake() {
     every(|situation, event, decision| {
         if matches!(event, Event::HandshakeFailed | Event::Unverified(_)) {
             let on = matches!(decision.step, Step::StartTls | Step::GoOn | Step::ClearHere(_));
@@ -207,7 +209,7 @@ fn a_broken_connection_is_not_spoken_on_again() {
 }
 
 #[test]
-fn the_fallback_says_when_clear_is_good_enough() {
+fn tls_fallback_controls_when_plaintext_is_allowed() {
     every(|situation, event, decision| {
         let failed =
             matches!(event, Event::Refused | Event::HandshakeFailed | Event::Unverified(_));
@@ -227,7 +229,7 @@ fn the_fallback_says_when_clear_is_good_enough() {
 }
 
 #[test]
-fn who_waits_is_told_why_nothing_goes_in_clear() {
+fn the_failure_text_says_why_there_is_no_plaintext_fallback() {
     every(|situation, event, decision| {
         let Step::Leave(leave) = decision.step else { return };
         let failed = matches!(event, Event::NotOffered | Event::Refused | Event::HandshakeFailed);
@@ -242,7 +244,7 @@ fn who_waits_is_told_why_nothing_goes_in_clear() {
 }
 
 #[test]
-fn what_is_told_fits_what_is_done() {
+fn the_reported_result_is_consistent_with_the_action() {
     every(|situation, event, decision| match decision.step {
         Step::StartTls => assert_eq!(decision.told, Told::Nothing),
         Step::GoOn => assert_eq!(decision.told == Told::Nothing, !situation.heeds_domain()),
@@ -267,7 +269,7 @@ fn the_level_follows_from_the_directives() {
 }
 
 #[test]
-fn a_row_names_the_policy_of_its_own_message() {
+fn an_accounting_row_names_the_policy_of_its_own_message() {
     let usual = rows()[1].1;
     let enforced = Situation { sts: Sts::Enforce { names: true }, ..usual };
     let [unasked, required, lenient] = WISHES;
@@ -285,12 +287,12 @@ fn a_row_names_the_policy_of_its_own_message() {
 }
 
 #[test]
-fn every_policy_has_a_word_of_its_own() {
+fn every_policy_has_a_distinct_label() {
     let words: std::collections::BTreeSet<_> = Applied::ALL.map(Applied::word).into();
     assert_eq!(words.len(), Applied::ALL.len());
 }
 
-/// The rows of the table that people read.
+/// The rows of the table in the documentation.
 fn rows() -> Vec<(&'static str, Situation)> {
     let usual = Situation {
         level: Level::May,
@@ -312,14 +314,14 @@ fn rows() -> Vec<(&'static str, Situation)> {
     vec![
         ("`use-starttls no`", level(Level::None)),
         ("opportunistic", usual),
-        ("opportunistic, host remembered as broken", Situation { broken: true, ..usual }),
-        ("opportunistic, credentials to guard", Situation { guards_credentials: true, ..usual }),
+        ("opportunistic, host known to have broken TLS", Situation { broken: true, ..usual }),
+        ("opportunistic, with credentials to protect", Situation { guards_credentials: true, ..usual }),
         (
             "opportunistic, `tls-fallback after-delay`, first attempt",
             Situation { fallback: TlsFallback::AfterDelay, ..usual },
         ),
         (
-            "opportunistic, `tls-fallback after-delay`, later",
+            "opportunistic, `tls-fallback after-delay`, later attempts",
             Situation { fallback: TlsFallback::AfterDelay, waited: true, ..usual },
         ),
         (
@@ -332,24 +334,24 @@ fn rows() -> Vec<(&'static str, Situation)> {
         ("DANE: no records", dane(Dane::Absent)),
         ("DANE: usable records", dane(Dane::Usable)),
         ("DANE: unusable records", dane(Dane::Unusable)),
-        ("DANE: answers do not validate", dane(Dane::Bogus)),
-        ("MTA-STS: cannot be fetched", sts(STSES[1])),
-        ("MTA-STS: testing, names the host", sts(Sts::Testing { names: true })),
-        ("MTA-STS: testing, does not name it", sts(Sts::Testing { names: false })),
-        ("MTA-STS: enforce, names the host", sts(enforced)),
-        ("MTA-STS: enforce, does not name it", sts(Sts::Enforce { names: false })),
+        ("DANE: DNSSEC validation fails", dane(Dane::Bogus)),
+        ("MTA-STS: policy cannot be fetched", sts(STSES[1])),
+        ("MTA-STS: testing, host listed", sts(Sts::Testing { names: true })),
+        ("MTA-STS: testing, host not listed", sts(Sts::Testing { names: false })),
+        ("MTA-STS: enforce, host listed", sts(enforced)),
+        ("MTA-STS: enforce, host not listed", sts(Sts::Enforce { names: false })),
         ("DANE usable and MTA-STS enforce", Situation { sts: enforced, ..dane(Dane::Usable) }),
         ("DANE unusable and MTA-STS enforce", Situation { sts: enforced, ..dane(Dane::Unusable) }),
         ("`REQUIRETLS`", required),
-        ("`REQUIRETLS`, host's name not vouched for", Situation { sound_route: false, ..required }),
+        ("`REQUIRETLS`, host name not authenticated", Situation { sound_route: false, ..required }),
         ("`REQUIRETLS` and DANE usable", Situation { dane: Dane::Usable, ..required }),
         ("`TLS-Required: no`, DANE usable", waived(Dane::Usable, Sts::None)),
-        ("`TLS-Required: no`, DANE does not validate", waived(Dane::Bogus, Sts::None)),
+        ("`TLS-Required: no`, DNSSEC validation fails", waived(Dane::Bogus, Sts::None)),
         ("`TLS-Required: no`, MTA-STS enforce", waived(Dane::NotAsked, enforced)),
     ]
 }
 
-/// Can it come to this?
+/// Whether the event can occur with these inputs.
 fn comes(situation: &Situation, event: Event) -> bool {
     let demand = situation.rule().demand;
     let spoken_to = situation.admits().is_ok();
@@ -367,7 +369,7 @@ fn comes(situation: &Situation, event: Event) -> bool {
 
 fn cell(situation: &Situation, event: Event) -> String {
     let event = match (event, situation.rule().demand) {
-        // That none matches is what is usually wrong where there are records.
+        // With TLSA records, the typical verification failure is that none matches.
         (Event::Unverified(_), Demand::Tlsa) => Event::Unverified(Cause::Tlsa),
         _ => event,
     };
@@ -396,9 +398,9 @@ fn table() -> String {
         ("refused", Event::Refused),
         ("handshake failed", Event::HandshakeFailed),
         ("TLSA matches", Event::Secured(Seen::Matched)),
-        ("chain and name good", Event::Secured(Seen::Verified)),
-        ("unproved, taken", Event::Secured(Seen::Unverified(Cause::Untrusted))),
-        ("unproved, ended", Event::Unverified(Cause::Untrusted)),
+        ("chain and name valid", Event::Secured(Seen::Verified)),
+        ("unverified, accepted", Event::Secured(Seen::Unverified(Cause::Untrusted))),
+        ("unverified, aborted", Event::Unverified(Cause::Untrusted)),
     ];
     let mut text = "| situation | policy |".to_owned();
     let mut rule = "|---|---|".to_owned();
@@ -418,7 +420,7 @@ fn table() -> String {
 }
 
 #[test]
-fn the_manual_shows_the_table_as_it_is() {
+fn the_documented_table_is_up_to_date() {
     let manual = include_str!("../../../../../docs/tls-decisions.md");
     let table = table();
     if !manual.contains(&table) {

@@ -1,9 +1,10 @@
-//! OpenSSL cipher strings, with OpenSSL's exact semantics, on the suites that rustls has.
+//! OpenSSL cipher strings, evaluated with OpenSSL's exact semantics over the suites that rustls
+//! supports.
 //!
-//! The string selects and orders the six TLS 1.2 suites. Cutting OpenSSL's hundred and sixty
-//! suites down to these six is exact, because every operation of the language acts on each suite
-//! alone and keeps relative order. TLS 1.3 suites are not steered by it, in OpenSSL neither; they
-//! have a list of their own.
+//! A string selects and orders the six TLS 1.2 suites. Restricting OpenSSL's 160 suites to these
+//! six gives exact results, because every operation of the language acts on each suite
+//! independently and preserves relative order. As in OpenSSL, the string does not affect TLS 1.3
+//! suites, which have their own list.
 
 mod atom;
 mod list;
@@ -11,41 +12,41 @@ mod list;
 use self::list::List;
 use super::openssl_names::{self, SuiteName};
 
-/// A suite, by its row in [`name::TLS12`] or [`name::TLS13`].
+/// A cipher suite, as a reference to its row in [`name::TLS12`] or [`name::TLS13`].
 pub type Suite = &'static SuiteName;
 
-/// The suites that a string selects, in order of preference, and what to tell the operator.
+/// The suites that a string selects, with warnings for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selection {
-    /// Never empty.
+    /// The selected suites in order of preference; never empty.
     pub suites: Vec<Suite>,
     /// Warnings, in the order of the string.
     pub notes: Vec<Note>,
 }
 
 impl Selection {
-    /// OpenSSL names, colon separated.
+    /// The suites' OpenSSL names, separated by colons.
     #[must_use]
     pub fn list(&self) -> String {
         joined(&self.suites)
     }
 }
 
-/// A part of the string that has no effect here.
+/// A warning about a part of the string that has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Note {
-    /// OpenSSL knows it; no suite of this server is of that kind.
+    /// OpenSSL knows the keyword, but it matches no suite that this server supports.
     #[error("{word} cannot be honoured: this server has no such cipher; ignored")]
     Unavailable {
         /// The part as written.
         word: String,
     },
-    /// Nobody knows it; OpenSSL ignores it too.
+    /// An unknown keyword, which OpenSSL also ignores.
     #[error("unknown cipher {word}{}; ignored", hint(*nearest))]
     Unknown {
         /// The part as written.
         word: String,
-        /// The known name that looks most like it.
+        /// The most similar known name.
         nearest: Option<&'static str>,
     },
 }
@@ -64,23 +65,23 @@ fn hint(nearest: Option<&str>) -> String {
     nearest.map(|name| format!(", did you mean {name}?")).unwrap_or_default()
 }
 
-/// Why a string cannot be used.
+/// An error in a cipher string.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CipherError {
-    /// OpenSSL refuses the string too.
+    /// A syntax error, which OpenSSL also rejects.
     #[error("cipher list \"{text}\": \"{at}\" is not a cipher, + - ! or @ command")]
     Command {
         /// The whole string.
         text: String,
-        /// The rest of the string where reading stopped.
+        /// The rest of the string from the point where parsing failed.
         at: String,
     },
-    /// Nothing is left.
+    /// The string selects no supported suite.
     #[error("cipher list \"{text}\" selects nothing that this server has; it has {has}")]
     Empty {
         /// The whole string.
         text: String,
-        /// The names that it could select.
+        /// The names of the supported suites.
         has: String,
     },
 }
@@ -95,11 +96,12 @@ impl CipherError {
     }
 }
 
-/// Reads a cipher string for TLS 1.2.
+/// Evaluates a cipher string for TLS 1.2.
 ///
 /// # Errors
-/// When OpenSSL would refuse it, or when it selects none of the six suites: all suites instead of
-/// none would widen what the operator narrowed.
+///
+/// Fails if OpenSSL would reject the string, or if it selects none of the six suites. Falling back
+/// to all suites would enable ciphers that the operator excluded.
 pub fn select(text: &str) -> Result<Selection, CipherError> {
     let mut list = List::default();
     let mut rest = atom::suite_b(text).unwrap_or(text);
@@ -119,10 +121,11 @@ pub fn select(text: &str) -> Result<Selection, CipherError> {
     Ok(Selection { suites, notes: list.into_notes() })
 }
 
-/// Reads a list of TLS 1.3 suites; none selects all three.
+/// Parses a list of TLS 1.3 suites. `None` selects all three.
 ///
 /// # Errors
-/// When none of the three is named.
+///
+/// Fails if the list names none of the three.
 pub fn select_tls13(text: Option<&str>) -> Result<Selection, CipherError> {
     let Some(text) = text else {
         return Ok(Selection { suites: openssl_names::TLS13.iter().collect(), notes: Vec::new() });

@@ -1,8 +1,8 @@
-//! What the TLS library complains of, in words for logs, accounting and `mtactl`.
+//! Human-readable descriptions of rustls errors, for logs, accounting and `mtactl`.
 
 use rustls::{CertificateError, Error, PeerIncompatible};
 
-/// Why a handshake failed, a phrase without a full stop.
+/// Describes why a handshake failed, as a phrase without a full stop.
 pub fn words(error: &Error) -> String {
     match error {
         Error::PeerIncompatible(why) => incompatible(why),
@@ -14,7 +14,7 @@ pub fn words(error: &Error) -> String {
     }
 }
 
-/// Why a session ended that was in TLS already.
+/// Describes an error that ended an established TLS session.
 #[must_use]
 pub fn phrase(error: &Error) -> String {
     match error {
@@ -29,7 +29,7 @@ fn incompatible(why: &PeerIncompatible) -> String {
         PeerIncompatible::ServerDoesNotSupportTls12Or13
         | PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig
         | PeerIncompatible::SupportedVersionsExtensionRequired
-        // TLS 1.1 does not have it.
+        // TLS 1.1 clients do not send this extension.
         | PeerIncompatible::SignatureAlgorithmsExtensionRequired
         | PeerIncompatible::Tls12NotOffered
         | PeerIncompatible::Tls12NotOfferedOrEnabled => "no version of TLS in common".to_owned(),
@@ -37,7 +37,7 @@ fn incompatible(why: &PeerIncompatible) -> String {
     }
 }
 
-/// What is wrong with a certificate: "it ...".
+/// Describes a certificate error, usually as a phrase that starts with "it".
 pub fn certificate(why: &CertificateError) -> String {
     match why {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
@@ -46,7 +46,7 @@ pub fn certificate(why: &CertificateError) -> String {
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             "it is not valid yet".to_owned()
         }
-        // The library would list all names that it is for.
+        // The message from rustls would list all names in the certificate.
         CertificateError::NotValidForNameContext { expected, .. } => {
             format!("it is not for {}", expected.to_str())
         }
@@ -60,7 +60,7 @@ pub fn certificate(why: &CertificateError) -> String {
     }
 }
 
-/// `HandshakeFailure` as `handshake failure`.
+/// Converts a CamelCase name to words: `HandshakeFailure` becomes `handshake failure`.
 pub(crate) fn spaced(name: &str) -> String {
     let mut text = String::with_capacity(name.len() + 4);
     let mut previous_upper = true;
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_read_no_names_of_types() {
+    fn descriptions_contain_no_rust_type_names() {
         let wrong_name = CertificateError::NotValidForNameContext {
             expected: ServerName::try_from("mx.example").unwrap(),
             presented: vec!["DnsName(\"a.example\")".to_owned(); 100],

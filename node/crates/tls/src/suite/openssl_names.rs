@@ -1,18 +1,19 @@
-//! OpenSSL's names for what was negotiated: they stand in logs, trace headers and accounting.
+//! OpenSSL names of TLS versions, cipher suites and groups, as used in logs, trace headers and
+//! accounting.
 
 use convoy_message::TlsInfo;
 use rustls::{CipherSuite, CommonState, NamedGroup, ProtocolVersion};
 
-/// One cipher suite that rustls has.
+/// The names of a cipher suite that rustls supports.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SuiteName {
-    /// rustls's identity.
+    /// The rustls identifier.
     pub suite: CipherSuite,
     /// OpenSSL's name.
     pub name: &'static str,
     /// The name in IANA's registry.
     pub iana: &'static str,
-    /// Bits of the symmetric key.
+    /// Size of the symmetric key in bits.
     pub bits: u16,
 }
 
@@ -60,8 +61,8 @@ pub static TLS12: [SuiteName; 6] = [
     ),
 ];
 
-/// The TLS 1.3 suites in the order in which they are preferred. The first is also that of browsers: a
-/// handshake with it takes a tenth less time, because processors have instructions for its hash.
+/// The TLS 1.3 suites in order of preference. Browsers also prefer the first one: its handshake is
+/// 10% faster, because CPUs have instructions for SHA-256.
 pub static TLS13: [SuiteName; 3] = [
     row(
         CipherSuite::TLS13_AES_128_GCM_SHA256,
@@ -83,19 +84,19 @@ pub static TLS13: [SuiteName; 3] = [
     ),
 ];
 
-/// What a handshake settled.
+/// The parameters that a handshake negotiated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Negotiated {
     /// Protocol and cipher, as accounting prints them.
     pub info: TlsInfo,
-    /// Bits of the symmetric key.
+    /// Size of the symmetric key in bits.
     pub bits: u16,
     /// Key exchange group; empty for a resumed TLS 1.2 session.
     pub group: &'static str,
 }
 
 impl Negotiated {
-    /// Reads a connection; none before the handshake is complete.
+    /// Reads the parameters of a connection. Returns `None` before the handshake is complete.
     #[must_use]
     pub fn of(connection: &CommonState) -> Option<Self> {
         let protocol = protocol(connection.protocol_version()?)?;
@@ -108,7 +109,8 @@ impl Negotiated {
         })
     }
 
-    /// The line for the log: `TLSv1.2 connected with 128-bit ECDHE-RSA-AES128-GCM-SHA256`.
+    /// Formats the parameters for the log: `TLSv1.2 connected with 128-bit
+    /// ECDHE-RSA-AES128-GCM-SHA256`.
     #[must_use]
     pub fn summary(&self) -> String {
         let TlsInfo { protocol, cipher } = &self.info;
@@ -116,7 +118,7 @@ impl Negotiated {
     }
 }
 
-/// `TLSv1.2` or `TLSv1.3`; none for what rustls never negotiates.
+/// Returns `TLSv1.2` or `TLSv1.3`, or `None` for a version that rustls never negotiates.
 #[must_use]
 pub fn protocol(version: ProtocolVersion) -> Option<&'static str> {
     if version == ProtocolVersion::TLSv1_2 {
@@ -128,13 +130,13 @@ pub fn protocol(version: ProtocolVersion) -> Option<&'static str> {
     }
 }
 
-/// The row of a suite; none for one that rustls does not have.
+/// The names of a suite, or `None` if rustls does not support it.
 #[must_use]
 pub fn suite(suite: CipherSuite) -> Option<&'static SuiteName> {
     TLS12.iter().chain(&TLS13).find(|row| row.suite == suite)
 }
 
-/// A key exchange group as operators know it.
+/// The conventional name of a key exchange group.
 #[must_use]
 pub fn group(group: NamedGroup) -> &'static str {
     const NAMES: [(NamedGroup, &str); 6] = [
@@ -156,7 +158,7 @@ mod tests {
     fn every_suite_of_the_provider_has_a_name() {
         for known in rustls::crypto::aws_lc_rs::ALL_CIPHER_SUITES {
             let row = suite(known.suite()).expect("named");
-            // rustls spells TLS 1.3 suites with a prefix of its own.
+            // rustls uses its own prefix for TLS 1.3 suites.
             let rustls_name = format!("{:?}", known.suite()).replace("TLS13_", "TLS_");
             assert_eq!(row.iana, rustls_name);
         }
@@ -164,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn the_summary_reads_like_powermta() {
+    fn the_summary_has_the_powermta_format() {
         let negotiated = Negotiated {
             info: TlsInfo {
                 protocol: "TLSv1.2".into(),

@@ -1,4 +1,5 @@
-//! The cryptography of one rustls configuration: suites, key exchange groups, versions.
+//! Builds the rustls crypto provider for a configuration: cipher suites, key exchange groups and
+//! protocol versions.
 
 use std::sync::Arc;
 
@@ -11,8 +12,8 @@ use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 use super::cipher::{self, Suite};
 use crate::TlsError;
 
-/// The provider for a cipher string, a TLS 1.3 list and a set of versions. The string of a version
-/// that is switched off is not looked at.
+/// Builds the provider from a cipher string, a TLS 1.3 suite list and the enabled versions. The
+/// list of a disabled version is ignored.
 pub(crate) fn provider(
     versions: TlsVersions,
     ciphers: &str,
@@ -47,7 +48,7 @@ fn implementation(suite: Suite) -> Option<SupportedCipherSuite> {
     aws_lc_rs::ALL_CIPHER_SUITES.iter().find(|known| known.suite() == suite.suite).copied()
 }
 
-/// The versions for rustls.
+/// Converts the enabled versions to their rustls representation.
 pub(crate) fn protocol_versions(
     versions: TlsVersions,
 ) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {

@@ -1,4 +1,4 @@
-//! A web server and a name server's answers, for tests of what is fetched and handed in.
+//! Test fixtures for HTTPS clients: a web server and a fake resolver.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -18,7 +18,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::{Authority, Files, named};
 
-/// Every name is this machine; texts are what the test says.
+/// A fake resolver. Host names resolve to localhost, and TXT records are set by the test.
 #[derive(Default)]
 pub struct Names {
     texts: Mutex<HashMap<String, Result<Vec<String>, DnsError>>>,
@@ -58,14 +58,14 @@ impl Resolve for Names {
     fn clear_cache(&self) {}
 }
 
-/// A web server with a certificate of an authority of its own.
+/// An HTTPS server with a certificate from its own test CA.
 pub struct WebServer {
     pub port: u16,
-    /// The authority's certificate.
+    /// The file with the CA's certificate.
     pub authorities: PathBuf,
-    /// What is answered, byte for byte; nothing closes the connection.
+    /// The raw response to send. If it is empty, the server just closes the connection.
     pub answer: Arc<Mutex<Vec<u8>>>,
-    /// What was asked, each with its content.
+    /// The requests received so far, including their bodies.
     pub requests: Arc<Mutex<Vec<Vec<u8>>>>,
     _files: Files,
 }
@@ -106,7 +106,7 @@ impl WebServer {
         Self { port, authorities, answer, requests, _files: files }
     }
 
-    /// Sets what is answered.
+    /// Sets the response.
     pub fn answers(&self, status: &str, kind: &str, body: &str) {
         let length = body.len();
         let head = format!(
@@ -117,7 +117,7 @@ impl WebServer {
     }
 }
 
-/// A request with its content.
+/// Reads one request, including its body.
 async fn request(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> Vec<u8> {
     let (mut bytes, mut buffer) = (Vec::new(), [0; 4096]);
     loop {

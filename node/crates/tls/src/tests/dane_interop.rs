@@ -1,4 +1,5 @@
-//! The same chains and records judged by `openssl s_client -dane_tlsa_*` and by us.
+//! Differential test of DANE verification against `openssl s_client -dane_tlsa_*`, with the same
+//! chains and records.
 
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -28,17 +29,17 @@ fn made(certificate: &rcgen::Certificate) -> Made {
     Made { der: certificate.der().clone(), pem: certificate.pem() }
 }
 
-/// What a server shows, and what it has behind that.
+/// A server's certificate chain and private key.
 struct Chain {
     what: &'static str,
-    /// Server, issuer, root; only the server for one that nobody issued.
+    /// The server, intermediate and root certificates, or only the server's if it is self-signed.
     all: Vec<Made>,
     key_pem: String,
-    /// So many are sent.
+    /// The number of certificates that the server sends.
     sent: usize,
 }
 
-/// How a chain is made.
+/// The parameters from which a chain is generated.
 struct Plan {
     server: CertificateParams,
     middle: CertificateParams,
@@ -81,7 +82,7 @@ fn chains() -> Vec<Chain> {
         let key = KeyPair::generate().unwrap();
         let server = made(&named("mx", &[HOST]).self_signed(&key).unwrap());
         let all = vec![server];
-        Chain { what: "issued by nobody", all, key_pem: key.serialize_pem(), sent: 1 }
+        Chain { what: "self-signed", all, key_pem: key.serialize_pem(), sent: 1 }
     };
     vec![
         Plan::usual().chain("good", 3),
@@ -89,7 +90,7 @@ fn chains() -> Vec<Chain> {
         Plan::usual().chain("alone", 1),
         alone,
         with("expired", &|plan| past(&mut plan.server)),
-        with("under an expired authority", &|plan| past(&mut plan.middle)),
+        with("under an expired intermediate CA", &|plan| past(&mut plan.middle)),
         with("under an expired root", &|plan| past(&mut plan.root)),
         with("for another name", &|plan| plan.server = named(HOST, &["other.example"])),
         with("for all names of the domain", &|plan| {
@@ -113,7 +114,8 @@ fn record(usage: u8, selector: u8, matching: u8, of: &Made) -> Tlsa {
     Tlsa { usage, selector, matching, data }
 }
 
-/// Sets of records for a chain: each certificate by each kind, and sets in which digests compete.
+/// Record sets to test for a chain: every record type for every certificate, and sets with
+/// competing digests.
 fn sets(chain: &Chain, other: &Made) -> Vec<Vec<Tlsa>> {
     let mut sets = Vec::new();
     for usage in [2, 3] {
@@ -136,12 +138,12 @@ fn sets(chain: &Chain, other: &Made) -> Vec<Vec<Tlsa>> {
     sets
 }
 
-/// Does `openssl s_client` take the server?
+/// Whether `openssl s_client` accepts the server.
 fn openssl_takes(server: &Server, records: &[Tlsa]) -> bool {
     let mut command = Command::new("openssl");
     command.args(["s_client", "-brief", "-verify_return_error", "-connect"]);
     command.arg(server.address.to_string()).args(["-dane_tlsa_domain", HOST]);
-    // As mail servers do it: names do not count for usage 3 (RFC 7672 3.1.1).
+    // As in mail servers, names are not checked for usage 3 (RFC 7672 3.1.1).
     command.arg("-dane_ee_no_namechecks");
     for record in records {
         command.args(["-dane_tlsa_rrdata", &record.to_string()]);
@@ -160,18 +162,18 @@ async fn we_take(server: &Server, records: &[Tlsa]) -> bool {
     result.is_ok_and(|(_, established)| established.seen == Seen::Matched)
 }
 
-/// Where we differ on purpose.
+/// Whether this is a case in which Convoy deliberately differs from OpenSSL.
 fn known_difference(chain: &Chain, records: &[Tlsa]) -> bool {
     let authority = records.iter().any(|record| record.usage == 2);
-    // Common names count for OpenSSL when there is no other name.
+    // OpenSSL falls back to the common name if there is no subjectAltName.
     let by_common_name = chain.what == "with a common name only" && authority;
-    // A bare key is an authority for us even if the server does not send its certificate.
+    // Convoy accepts a bare key as a trust anchor even if the server does not send its certificate.
     let bare_key = records.iter().any(|r| (r.usage, r.selector, r.matching) == (2, 1, 0));
     by_common_name || (bare_key && chain.sent < chain.all.len())
 }
 
 #[tokio::test]
-async fn chains_and_records_are_judged_as_openssl_judges_them() {
+async fn dane_verification_agrees_with_openssl() {
     let other = Plan::usual().chain("other", 1).all[0].clone();
     let (mut pairs, mut taken, mut differences) = (0, 0, 0);
     let mut surprises = Vec::new();
@@ -195,7 +197,7 @@ async fn chains_and_records_are_judged_as_openssl_judges_them() {
                 let shown: Vec<_> = records.iter().map(ToString::to_string).collect();
                 if !known_difference(&chain, &records) {
                     let what = chain.what;
-                    surprises.push(format!("{what}: openssl {theirs}, we {ours}: {shown:#?}"));
+                    surprises.push(format!("{what}: openssl {theirs}, Convoy {ours}: {shown:#?}"));
                 }
                 differences += 1;
             }
@@ -203,6 +205,6 @@ async fn chains_and_records_are_judged_as_openssl_judges_them() {
     }
     assert!(surprises.is_empty(), "{}", surprises.join("\n"));
     assert!(pairs >= 200, "{pairs} pairs");
-    assert!(taken > 40 && taken < pairs - 100, "{taken} of {pairs} taken");
+    assert!(taken > 40 && taken < pairs - 100, "{taken} of {pairs} accepted");
     assert!(differences < 20, "{differences} of {pairs} differ");
 }

@@ -1,5 +1,5 @@
-//! Against `openssl s_server`: names of what was negotiated, and servers whose certificates
-//! cannot be checked.
+//! Interoperability tests against `openssl s_server`: names of negotiated parameters, unverifiable
+//! certificates, and session resumption.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ impl Server {
             .args("s_server -accept 127.0.0.1:0 -cert crt.pem -key key.pem -naccept 1".split(' '))
             .args(options.split(' ').filter(|option| !option.is_empty()))
             .current_dir(files.path(""))
-            // Its standard input stays open: at the end of it the server would leave.
+            // Keep standard input open, because the server exits at EOF.
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
@@ -35,7 +35,7 @@ impl Server {
             .map(|line| line.expect("s_server runs"))
             .find_map(|line| line.strip_prefix("ACCEPT ").map(ToOwned::to_owned))
             .expect("s_server listens");
-        // What it says of each connection has to go somewhere.
+        // Drain the server's per-connection output, so that the pipe does not fill up.
         std::thread::spawn(move || output.for_each(drop));
         Self { child, address: address.parse().expect("an address") }
     }
@@ -58,7 +58,7 @@ fn openssl(files: &Files, arguments: &str) {
     assert!(status.success(), "{arguments}");
 }
 
-/// Makes `crt.pem` and `key.pem`.
+/// Creates `crt.pem` and `key.pem`.
 fn certificate(files: &Files, key: &str, options: &str) {
     openssl(files, &format!("genpkey {key} -out key.pem"));
     let request = "req -x509 -new -key key.pem -out crt.pem -days 30 -subj /CN=mx.host.example";
@@ -82,7 +82,7 @@ const RSA: &str = "-algorithm RSA -pkeyopt rsa_keygen_bits:2048";
 const EC: &str = "-algorithm EC -pkeyopt ec_paramgen_curve:P-256";
 
 #[tokio::test]
-async fn every_suite_is_called_what_openssl_calls_it() {
+async fn suite_names_match_openssl() {
     let files = Files::new();
     for (row, protocol, option) in crate::suite::openssl_names::TLS12
         .iter()
@@ -116,7 +116,7 @@ async fn key_exchange_groups_are_named() {
 async fn check_unverifiable(files: &Files, server: &str) {
     let mut settings = client();
     settings.ca_file = Some(files.path("crt.pem"));
-    // Such a certificate may not even be fit to be an authority.
+    // Such a certificate may not even load as a trust anchor.
     let tolerant = match Connector::new(&settings, None) {
         Ok(_) => shake(files, server, &settings, false).await,
         Err(_) => shake(files, server, &client(), false).await,
@@ -129,7 +129,7 @@ async fn check_unverifiable(files: &Files, server: &str) {
 }
 
 #[tokio::test]
-async fn signatures_that_cannot_be_checked_are_tolerated_only_without_verification() {
+async fn uncheckable_signatures_are_tolerated_only_without_verification() {
     let files = Files::new();
     let weak = "-cipher ALL:@SECLEVEL=0";
     let san = " -addext subjectAltName=DNS:mx.host.example";
@@ -141,7 +141,7 @@ async fn signatures_that_cannot_be_checked_are_tolerated_only_without_verificati
 }
 
 #[tokio::test]
-async fn a_certificate_of_version_one_is_tolerated_only_without_verification() {
+async fn an_x509_v1_certificate_is_tolerated_only_without_verification() {
     let files = Files::new();
     openssl(&files, &format!("genpkey {RSA} -out key.pem"));
     openssl(&files, "req -new -key key.pem -out request.pem -subj /CN=mx.host.example");
@@ -155,7 +155,7 @@ async fn a_certificate_of_version_one_is_tolerated_only_without_verification() {
 }
 
 #[tokio::test]
-async fn servers_of_another_age_are_refused_with_a_reason() {
+async fn obsolete_versions_and_ciphers_fail_with_an_alert() {
     let files = Files::new();
     certificate(&files, RSA, "");
     for server in ["-tls1_1 -cipher ALL:@SECLEVEL=0", "-tls1_2 -cipher AES256-SHA"] {
@@ -164,11 +164,11 @@ async fn servers_of_another_age_are_refused_with_a_reason() {
     }
 }
 
-/// Whose sessions are kept: where the server really is does not matter to the one who keeps them.
+/// The address in the session cache key. It need not be the server's real address.
 const KEPT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 25);
 
-/// Connects so that the session is kept, and lets the server answer something: tickets of TLS 1.3
-/// come with it.
+/// Connects with session caching and reads a response, since TLS 1.3 tickets arrive with
+/// application data.
 async fn visit(server: &Server, connector: &Connector, check: &Check) -> Established {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let stream = tokio::net::TcpStream::connect(server.address).await.expect("connects");
@@ -177,13 +177,13 @@ async fn visit(server: &Server, connector: &Connector, check: &Check) -> Establi
     let (mut stream, established) = handshake.run(stream).await.expect("handshake");
     assert!(offers || !established.resumed);
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await.expect("asked");
-    // OpenSSL may leave without saying so.
+    // OpenSSL may close the connection without `close_notify`.
     let _ended = stream.read_to_end(&mut Vec::new()).await;
     established
 }
 
 #[tokio::test]
-async fn a_resumed_session_reports_what_the_full_handshake_found() {
+async fn a_resumed_session_reports_the_result_of_its_full_handshake() {
     let files = Files::new();
     certificate(&files, EC, " -addext subjectAltName=DNS:mx.host.example");
     let mut trusting = client();
@@ -201,7 +201,7 @@ async fn a_resumed_session_reports_what_the_full_handshake_found() {
                 assert_eq!((established.resumed, established.verdict), (resumed, verdict));
                 assert!(!established.certificate.is_empty(), "{version}");
             }
-            // Other settings know nothing of it.
+            // A different connector does not share the session.
             let other = Connector::new(settings, None).expect("settings");
             assert!(!visit(&server, &other, &check).await.resumed, "{version}");
         }
@@ -209,7 +209,7 @@ async fn a_resumed_session_reports_what_the_full_handshake_found() {
 }
 
 #[tokio::test]
-async fn a_server_that_resumes_nothing_is_judged_anew() {
+async fn a_server_that_declines_resumption_is_verified_again() {
     let files = Files::new();
     for version in ["-tls1_2", "-tls1_3"] {
         certificate(&files, EC, " -addext subjectAltName=DNS:mx.host.example");
@@ -219,7 +219,7 @@ async fn a_server_that_resumes_nothing_is_judged_anew() {
         let connector = Connector::new(&settings, None).expect("settings");
         let first = Server::start(&files, &format!("{version} -www"));
         assert_eq!(visit(&first, &connector, &Check::Record).await.verdict, Verdict::Verified);
-        // Another server took its place, with a certificate and ticket keys of its own.
+        // Replace the server with one that has a different certificate and ticket keys.
         certificate(&files, EC, " -addext subjectAltName=DNS:mx.host.example");
         let second = Server::start(&files, &format!("{version} -www -naccept 2"));
         for resumed in [false, true] {
@@ -231,7 +231,7 @@ async fn a_server_that_resumes_nothing_is_judged_anew() {
 }
 
 #[tokio::test]
-async fn a_server_that_fails_when_a_session_is_offered_is_offered_none_again() {
+async fn resumption_is_suspended_after_a_failed_attempt() {
     let files = Files::new();
     certificate(&files, EC, "");
     let server = Server::start(&files, "-www -naccept 3");

@@ -1,4 +1,4 @@
-//! Sessions resumed from tickets: on another node, and not where other authorities count.
+//! Tests of session ticket resumption: it works across nodes, but not when the trusted CAs differ.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::cert::roots;
 use crate::suite::provider;
 use crate::testing::{Authority, Files, ONLY_1_2, ONLY_1_3, accept_with, named, self_signed};
 
-/// What the servers of all nodes have, and a client that keeps its tickets.
+/// The server settings that all nodes share, and a client that caches its tickets.
 struct World {
     files: Files,
     client: Arc<ClientConfig>,
@@ -53,13 +53,13 @@ impl World {
         Self { files, client: Arc::new(config), server }
     }
 
-    /// A session with one node: how its handshake went, and how many certificates of the client
-    /// the node knows.
+    /// Connects to one node. Returns the kind of handshake and the number of client certificates
+    /// that the node sees.
     async fn session(&self, ask: bool, secrets: &Arc<TicketSecrets>) -> (HandshakeKind, usize) {
         let (pipe, accepting) = accept_with(&self.server, ask, secrets);
         let serving = async {
             let mut stream = accepting.await.unwrap().expect("accepted");
-            // Tickets of TLS 1.3 come with the first bytes.
+            // TLS 1.3 tickets arrive with the first application data.
             stream.write_all(b"2").await.unwrap();
             let connection = stream.get_ref().1;
             let kind = connection.handshake_kind().unwrap();
@@ -86,7 +86,7 @@ async fn a_session_is_resumed_by_every_node_with_the_same_secret() {
         assert_eq!(world.session(false, &other).await, (HandshakeKind::Resumed, 0));
         assert_eq!(world.session(false, &one).await, (HandshakeKind::Resumed, 0));
         assert_eq!(world.session(false, &stranger).await, (HandshakeKind::Full, 0));
-        // A node that knows no secret yet gives no ticket, and takes none.
+        // A node that has no secret yet neither issues nor accepts tickets.
         let new = Arc::default();
         assert_eq!(world.session(false, &new).await, (HandshakeKind::Full, 0));
         assert_eq!(world.session(false, &new).await, (HandshakeKind::Full, 0));
@@ -94,20 +94,20 @@ async fn a_session_is_resumed_by_every_node_with_the_same_secret() {
 }
 
 #[tokio::test]
-async fn a_client_certificate_is_resumed_only_under_the_same_authorities() {
+async fn a_client_certificate_is_resumed_only_under_the_same_cas() {
     for versions in [ONLY_1_2, ONLY_1_3] {
         let mut world = World::new(versions, true);
         let (one, other) = (secret(1), secret(1));
         assert_eq!(world.session(true, &one).await, (HandshakeKind::Full, 1));
         assert_eq!(world.session(true, &other).await, (HandshakeKind::Resumed, 1));
-        // Nobody is asked on this listener, so the ticket is none of its own.
+        // This listener does not request client certificates, so it rejects the ticket.
         assert_eq!(world.session(false, &one).await, (HandshakeKind::Full, 0));
 
         let file = world.files.write("clients.pem", &Authority::new("first").pem);
         world.server.ca_file = Some(file);
         assert_eq!(world.session(true, &one).await, (HandshakeKind::Full, 1));
         assert_eq!(world.session(true, &other).await, (HandshakeKind::Resumed, 1));
-        // The same file with another content, as after a reload.
+        // Change the content of the CA file, as a reload would see it.
         world.files.write("clients.pem", &Authority::new("second").pem);
         assert_eq!(world.session(true, &one).await, (HandshakeKind::Full, 1));
     }

@@ -13,9 +13,9 @@ fn set(files: &Files, pems: &[(&str, String)]) -> ServerTls {
     ServerTls { certificate, further_certificates, ..files.server("") }
 }
 
-/// The file whose certificate a client gets.
+/// The name of the file whose certificate is chosen for a client.
 fn chosen(set: &Certificates, name: Option<&str>, client: &Abilities<'_>) -> String {
-    let certified = set.choose(name, client).expect("one is always chosen");
+    let certified = set.choose(name, client).expect("a certificate is always chosen");
     let member = set.members.iter().find(|m| Arc::ptr_eq(&m.certified, certified)).unwrap();
     member.path.file_stem().unwrap().to_string_lossy().into_owned()
 }
@@ -29,7 +29,7 @@ const ALL: &[SignatureScheme] = &[
 ];
 
 #[test]
-fn the_name_chooses_and_nobody_goes_away_empty() {
+fn sni_selects_the_certificate_and_unknown_names_get_the_first() {
     let files = Files::new();
     let pem = |names: &[&str]| self_signed(&named("x", names));
     let set = set(
@@ -58,7 +58,7 @@ fn the_name_chooses_and_nobody_goes_away_empty() {
 }
 
 #[test]
-fn a_client_gets_a_kind_of_key_that_it_knows() {
+fn a_client_gets_a_key_type_that_it_supports() {
     let files = Files::new();
     let ecdsa = self_signed(&named("x", &["mx.example"]));
     let made = Command::new("openssl")
@@ -81,13 +81,13 @@ fn a_client_gets_a_kind_of_key_that_it_knows() {
     check(ALL, old_rsa, Some("mx.example"), "rsa");
     check(ALL, old_ecdsa, Some("mx.example"), "ecdsa");
     check(rsa_only, MODERN, None, "rsa");
-    // A name that it cannot verify is worth less than a handshake that works.
+    // A working handshake takes priority over a matching name.
     check(rsa_only, MODERN, Some("other.example"), "rsa");
     check(&[], MODERN, Some("other.example"), "other");
 }
 
 #[test]
-fn one_bad_file_refuses_the_set() {
+fn one_bad_file_fails_the_whole_set() {
     let files = Files::new();
     let root = Authority::new("root");
     let (one, two) = (root.under("middle"), root.under("middle"));

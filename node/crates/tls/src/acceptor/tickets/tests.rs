@@ -15,7 +15,7 @@ fn node(known: &[(u64, u8)]) -> Tickets {
 }
 
 #[test]
-fn a_ticket_of_one_node_opens_on_another_until_its_epoch_is_too_old() {
+fn a_ticket_is_valid_on_other_nodes_until_its_epoch_is_too_old() {
     let (ours, theirs) = (node(&[(START, 1)]), node(&[(START, 1)]));
     let ticket = ours.seal(Timestamp(START), b"a session").expect("sealed");
     let hour = 3_600_000;
@@ -29,7 +29,7 @@ fn a_ticket_of_one_node_opens_on_another_until_its_epoch_is_too_old() {
         let opened = theirs.open(Timestamp(START + after), &ticket);
         assert_eq!(opened.as_deref(), opens.then_some(&b"a session"[..]), "after {after} ms");
     }
-    // The other node's clock is a little behind, and in the epoch before.
+    // The other node's clock is slightly behind and still in the previous epoch.
     assert!(theirs.open(Timestamp(START - hour), &ticket).is_some());
     let life = u64::from(LIFETIME_S) * 1000;
     let late = ours.seal(Timestamp(START + EPOCH_MS - 1), b"s").expect("sealed");
@@ -37,7 +37,7 @@ fn a_ticket_of_one_node_opens_on_another_until_its_epoch_is_too_old() {
 }
 
 #[test]
-fn a_new_secret_leaves_older_tickets_good_and_need_not_be_known_everywhere_at_once() {
+fn secret_rotation_keeps_old_tickets_valid_and_need_not_be_simultaneous() {
     let old = node(&[(START, 1)]);
     let new = node(&[(START, 1), (START + WEEK, 2)]);
     let just_before = Timestamp(START + WEEK - 1);
@@ -47,13 +47,13 @@ fn a_new_secret_leaves_older_tickets_good_and_need_not_be_known_everywhere_at_on
     let ticket = new.seal(Timestamp(START + WEEK), b"s").expect("sealed");
     assert!(old.open(Timestamp(START + WEEK), &ticket).is_none());
     assert!(new.open(Timestamp(START + WEEK), &ticket).is_some());
-    // The first secret of all is used at once, whenever its epoch began.
+    // The very first secret is used immediately, even in the middle of an epoch.
     let first = node(&[(START + 1, 3)]);
     assert!(first.seal(Timestamp(START + 1), b"s").is_some());
 }
 
 #[test]
-fn nothing_else_opens() {
+fn foreign_damaged_and_truncated_tickets_are_rejected() {
     let ours = node(&[(START, 1)]);
     let ticket = ours.seal(Timestamp(START), b"a session").expect("sealed");
     assert!(node(&[(START, 2)]).open(Timestamp(START), &ticket).is_none(), "another secret");
@@ -61,13 +61,13 @@ fn nothing_else_opens() {
         let mut damaged = ticket.clone();
         damaged[at] ^= 1;
         assert!(ours.open(Timestamp(START), &damaged).is_none(), "byte {at}");
-        assert!(ours.open(Timestamp(START), &ticket[..at]).is_none(), "cut at {at}");
+        assert!(ours.open(Timestamp(START), &ticket[..at]).is_none(), "truncated at {at}");
     }
     assert!(ours.open(Timestamp(0), &ticket).is_none());
 }
 
 #[test]
-fn tickets_are_bound_to_the_way_with_client_certificates() {
+fn tickets_are_bound_to_the_client_certificate_configuration() {
     let secrets = secrets(&[(START, 1)]);
     let of =
         |parts: &[&[u8]]| Tickets::new(Arc::clone(&secrets), Binding::of(parts.iter().copied()));
@@ -77,12 +77,12 @@ fn tickets_are_bound_to_the_way_with_client_certificates() {
     assert!(opens(&[b"asks", b"authority 1"]));
     assert!(!opens(&[b"asks", b"authority 2"]));
     assert!(!opens(&[b"demands", b"authority 1"]));
-    assert!(!opens(&[b"asksa", b"uthority 1"]), "parts do not run together");
+    assert!(!opens(&[b"asksa", b"uthority 1"]), "part boundaries affect the hash");
     assert!(!opens(&[b"asks"]));
 }
 
 #[test]
-fn no_secret_and_no_end_of_certificates_mean_no_ticket() {
+fn no_ticket_is_issued_without_a_secret_or_for_an_oversized_session() {
     let none = node(&[]);
     assert!(!none.enabled());
     assert_eq!(none.encrypt(b"s"), None);

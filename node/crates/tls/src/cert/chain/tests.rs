@@ -13,7 +13,7 @@ fn found(chain: &[CertificateDer<'_>]) -> Vec<String> {
 }
 
 #[test]
-fn a_chain_is_judged_link_by_link() {
+fn each_link_of_a_chain_is_checked() {
     let files = Files::new();
     let root = Authority::new("root");
     let middle = root.under("middle");
@@ -29,26 +29,27 @@ fn a_chain_is_judged_link_by_link() {
     check(&[&issued, &middle.pem, &root.pem], &[]);
     check(
         &[&issued],
-        &["the certificate of its issuer /CN=middle is missing in the file: clients that verify \
-           will not find it"],
+        &["the certificate of its issuer /CN=middle is missing from the file: clients cannot \
+             verify the chain"],
     );
     check(
         &[&issued, &impostor.pem],
-        &["the signature on /CN=mx was not made by the key of /CN=middle, which stands behind it"],
+        &["the signature on /CN=mx was not made by the key of /CN=middle, which follows it in \
+             the chain"],
     );
     check(
         &[&issued, &middle.pem, &other.pem],
-        &["/CN=other does not belong to the chain and is sent in vain"],
+        &["/CN=other does not belong to the chain and is sent needlessly"],
     );
     check(
         &[&issued, &middle.pem, &middle.issue(&named("other", &[]))],
-        &["/CN=other does not belong to the chain and is sent in vain"],
+        &["/CN=other does not belong to the chain and is sent needlessly"],
     );
-    // Another certificate for the same authority is another way to verify.
+    // A second certificate for the same CA is an alternative verification path.
     check(&[&issued, &middle.pem, &impostor.pem, &root.pem], &[]);
     check(
         &[&simple.issue(&leaf), &simple.pem],
-        &["/CN=middle signs the certificate before it, but is not an authority"],
+        &["/CN=middle signs the certificate before it, but is not a CA"],
     );
     let known =
         flaws(&chain(&files, &[&root.issue(&leaf)]), Use::Server, Timestamp::now(), |_| true);
@@ -57,7 +58,7 @@ fn a_chain_is_judged_link_by_link() {
 }
 
 #[test]
-fn a_certificate_has_to_be_meant_for_its_use() {
+fn extensions_must_allow_the_configured_purpose() {
     use rcgen::ExtendedKeyUsagePurpose::{Any, ClientAuth, EmailProtection, ServerAuth};
     let files = Files::new();
     let root = Authority::new("root");
@@ -83,7 +84,7 @@ fn a_certificate_has_to_be_meant_for_its_use() {
             assert_eq!(found.contains(word), refused, "{purposes:?} {used:?}: {found}");
             assert_eq!(found.is_empty(), !refused, "{purposes:?} {used:?}: {found}");
         }
-        // It is compared with the one in the file.
+        // A user certificate is only compared with the configured copy.
         assert_eq!(found(&parameters, Use::User), "");
     }
     let mut parameters = named("mx", &["mx.example"]);
@@ -101,7 +102,7 @@ fn a_certificate_has_to_be_meant_for_its_use() {
 }
 
 #[test]
-fn only_what_time_does_not_bring_about_is_fatal() {
+fn a_bad_signature_is_fatal_but_a_missing_issuer_is_not() {
     let files = Files::new();
     let root = Authority::new("root");
     let (one, two) = (root.under("middle"), root.under("middle"));
@@ -116,7 +117,7 @@ fn only_what_time_does_not_bring_about_is_fatal() {
 }
 
 #[test]
-fn dates_count_for_every_certificate() {
+fn validity_dates_are_checked_for_every_certificate() {
     let files = Files::new();
     let root = Authority::new("root");
     let mut old = named("middle", &[]);
@@ -131,7 +132,7 @@ fn dates_count_for_every_certificate() {
     );
 }
 
-/// Signs a certificate by `openssl` and tells what is found.
+/// Signs a certificate with `openssl` and returns the problems found in the chain.
 fn signed_by(files: &Files, key: &str, digest: &str) -> Vec<String> {
     let run = |line: &str| {
         let output = Command::new("openssl")
@@ -154,7 +155,7 @@ fn signed_by(files: &Files, key: &str, digest: &str) -> Vec<String> {
 }
 
 #[test]
-fn signatures_of_every_usual_kind_are_checked() {
+fn all_common_signature_algorithms_are_checked() {
     let files = Files::new();
     let check = |key: &str, digest: &str, expected: &[&str]| {
         assert_eq!(signed_by(&files, key, digest), expected, "{key} {digest}");
@@ -171,13 +172,13 @@ fn signatures_of_every_usual_kind_are_checked() {
     check(
         rsa,
         "-sha1",
-        &["the signature on /CN=leaf is of a kind that clients do not accept \
-           (1.2.840.113549.1.1.5)"],
+        &["the signature on /CN=leaf uses an algorithm that clients do not accept \
+             (1.2.840.113549.1.1.5)"],
     );
     check(
         rsa,
         &format!("{pss}20"),
-        &["the signature on /CN=leaf is of a kind that clients do not accept \
-           (1.2.840.113549.1.1.10)"],
+        &["the signature on /CN=leaf uses an algorithm that clients do not accept \
+             (1.2.840.113549.1.1.10)"],
     );
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::testing::{Authority, Files, named};
 
 #[test]
-fn facts_are_those_that_openssl_prints() {
+fn certificate_details_match_openssl() {
     let files = Files::new();
     let root = Authority::new("root");
     let middle = root.under("middle");
@@ -22,7 +22,7 @@ fn facts_are_those_that_openssl_prints() {
     assert_eq!(set, [facts.clone(), facts.clone()]);
     Facts::compare(&mut set, "mx2.example");
     let told = set.each_ref().map(|facts| facts.warnings(Timestamp::now()).len());
-    assert_eq!(told, [2, 1], "said once");
+    assert_eq!(told, [2, 1], "the warning is added only once");
     let late = facts.leaf.until + std::time::Duration::from_secs(1);
     let told: Vec<String> = facts.dates(late).collect();
     assert_eq!(told[0], "the certificate has expired");
@@ -40,7 +40,7 @@ fn facts_are_those_that_openssl_prints() {
 }
 
 #[test]
-fn kinds_of_keys_have_their_usual_names() {
+fn key_types_have_their_usual_names() {
     let files = Files::new();
     let check = |options: &str, expected: &str| {
         let run = |line: String| {

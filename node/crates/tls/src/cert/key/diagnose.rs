@@ -1,4 +1,5 @@
-//! Why a key is refused. The cryptographic library says "failed to parse" to all of it.
+//! Diagnosis of rejected private keys. The crypto library reports only "failed to parse", whatever
+//! the cause.
 
 use pkcs8::PrivateKeyInfoRef;
 use pkcs8::der::asn1::{AnyRef, ObjectIdentifier, OctetStringRef, UintRef};
@@ -12,7 +13,7 @@ use crate::cert::summary;
 const RSA: &str = "1.2.840.113549.1.1.1";
 const EC: &str = "1.2.840.10045.2.1";
 
-/// Kinds that exist and are not supported, by the identifier of their algorithm or curve.
+/// Known but unsupported key types, by the OID of their algorithm or curve.
 const KINDS: [(&str, &str); 9] = [
     ("1.2.840.113549.1.1.10", "RSA-PSS-only"),
     ("1.2.840.10040.4.1", "DSA"),
@@ -25,7 +26,8 @@ const KINDS: [(&str, &str); 9] = [
     ("1.3.36.3.3.2.8.1.1.13", "brainpoolP512r1"),
 ];
 
-/// With these the description of a curve begins (RFC 3279 2.3.5): prime and binary fields.
+/// OIDs of the prime and binary field types, with which explicit curve parameters begin (RFC 3279
+/// 2.3.5).
 const FIELDS: [&str; 2] = ["1.2.840.10045.1.1", "1.2.840.10045.1.2"];
 
 /// Encryption schemes of PKCS#8 that are not supported.
@@ -34,7 +36,7 @@ const SCHEMES: [(&str, &str); 10] = [
     ("1.2.840.113549.1.5.6", "PBE-MD5-RC2-64"),
     ("1.2.840.113549.1.5.10", "PBE-SHA1-DES"),
     ("1.2.840.113549.1.5.11", "PBE-SHA1-RC2-64"),
-    ("1.2.840.113549.1.5.13", "a rare cipher"),
+    ("1.2.840.113549.1.5.13", "an uncommon cipher"),
     ("1.2.840.113549.1.12.1.1", "PBE-SHA1-RC4-128"),
     ("1.2.840.113549.1.12.1.3", "PBE-SHA1-3DES"),
     ("1.2.840.113549.1.12.1.4", "PBE-SHA1-2DES"),
@@ -42,18 +44,19 @@ const SCHEMES: [(&str, &str); 10] = [
     ("1.2.840.113549.1.12.1.6", "PBE-SHA1-RC2-40"),
 ];
 
-/// The fault of a key that the library refused.
+/// Determines why the crypto library rejected a key.
 pub(super) fn of(key: &PrivateKeyDer<'_>) -> KeyFault {
     match key {
         PrivateKeyDer::Pkcs1(der) => rsa(der.secret_pkcs1_der()),
         PrivateKeyDer::Sec1(der) => curve_inside(der.secret_sec1_der()),
         PrivateKeyDer::Pkcs8(der) => pkcs8(der.secret_pkcs8_der()),
-        // The type may grow; a form that is unknown here is unknown to the library as well.
+        // The enum is non-exhaustive. The crypto library does not support any other variant either.
         _ => KeyFault::DamagedKey,
     }
 }
 
-/// The fault of a chain whose key was not found among those that there are.
+/// The error for a chain that matches none of the keys: explicit curve parameters if a certificate
+/// has them, or else `otherwise`.
 pub(super) fn mismatch(chain: &[CertificateDer<'_>], otherwise: KeyFault) -> KeyFault {
     let is_spelled_out = |der: &CertificateDer<'_>| {
         summary::parse(der).is_some_and(|parsed| spells_out_curve(parsed.public_key().raw))
@@ -87,7 +90,7 @@ fn kind(identifier: &str) -> KeyFault {
     KeyFault::UnsupportedKind(identifier.to_owned())
 }
 
-/// `RSAPrivateKey` of RFC 8017 A.1.2: version, modulus, ...
+/// Diagnoses an `RSAPrivateKey` (RFC 8017 A.1.2), which starts with the version and the modulus.
 fn rsa(der: &[u8]) -> KeyFault {
     match modulus_bits(der) {
         Some(bits) if bits < 2048 => KeyFault::TooSmall(bits),
@@ -105,7 +108,7 @@ fn modulus_bits(der: &[u8]) -> Option<usize> {
     Some(bytes.len() * 8 - unused)
 }
 
-/// SEC1 keys carry the curve behind the secret; its identifier is looked for as bytes.
+/// SEC1 keys have the curve after the secret value. This searches the bytes for its OID.
 fn curve_inside(der: &[u8]) -> KeyFault {
     if spells_out_curve(der) {
         return KeyFault::UnnamedCurve;
@@ -125,7 +128,7 @@ fn holds(der: &[u8], identifier: &str) -> bool {
         .is_ok_and(|oid| der.windows(oid.as_bytes().len()).any(|w| w == oid.as_bytes()))
 }
 
-/// The fault of an `EncryptedPrivateKeyInfo` that the library cannot decrypt.
+/// Determines why the crypto library cannot decrypt an `EncryptedPrivateKeyInfo`.
 pub(super) fn unsupported_encryption(der: &[u8]) -> KeyFault {
     let Some(identifier) = scheme(der) else {
         return KeyFault::DamagedKey;
@@ -143,7 +146,7 @@ fn scheme(der: &[u8]) -> Option<String> {
     Some(algorithm.oid.to_string())
 }
 
-/// Is this exactly one DER sequence, from the first byte to the last?
+/// Whether the bytes are exactly one DER sequence, with nothing after it.
 pub(super) fn is_one_sequence(bytes: &[u8]) -> bool {
     AnyRef::from_der(bytes).is_ok_and(|any| any.tag() == Tag::Sequence)
 }

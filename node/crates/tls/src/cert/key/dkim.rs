@@ -1,5 +1,5 @@
-//! Private keys that sign mail. They are read like those of certificates, and other kinds of them are
-//! good.
+//! Loading of DKIM private keys. They are parsed like TLS keys, but different key types and sizes
+//! are allowed.
 
 use convoy_config::settings::CertificateFile;
 use convoy_mailauth::dkim::Key;
@@ -11,34 +11,36 @@ use crate::{TlsError, read};
 
 const CURVE: &str = "elliptic curve";
 
-/// A key in a file, and what the operator should know about the file.
+/// Loads a DKIM key from a file. Also returns a warning if the file's permissions are too wide.
 ///
 /// # Errors
-/// Names the file and the cause.
+///
+/// Fails if the file is unusable. The error names the file and the cause.
 pub fn mail_key(file: &CertificateFile) -> Result<(Key, Option<String>), TlsError> {
     let key = mail_key_in(&read(&file.path)?, file.password.as_deref());
     let key = key.map_err(|fault| TlsError::Key { path: file.path.clone(), fault })?;
     Ok((key, mode_warning(&file.path)))
 }
 
-/// A key in a text.
+/// Parses a DKIM key from PEM text.
 ///
 /// # Errors
-/// The cause.
+///
+/// Fails unless the text holds exactly one key that is usable for DKIM.
 pub fn mail_key_in(text: &[u8], password: Option<&str>) -> Result<Key, KeyFault> {
     let key = only_key(&mut parse(text)?.keys)?;
     let key = Zeroizing::new(private_key(key, password)?);
     Key::new(&key).map_err(|_| fault(&key))
 }
 
-/// Why this is no key for mail.
+/// Diagnoses why a key is not usable for DKIM.
 fn fault(key: &PrivateKeyDer<'_>) -> KeyFault {
     match diagnose::of(key) {
         KeyFault::TooSmall(bits) if bits < 1024 => KeyFault::TooSmallForMail(bits),
         KeyFault::TooSmall(_) => KeyFault::DamagedKey,
         KeyFault::UnsupportedKind(kind) => KeyFault::NotForMail(kind),
         KeyFault::UnnamedCurve => KeyFault::NotForMail(CURVE.to_owned()),
-        // One that is good for certificates, so nothing was found that is wrong with it.
+        // The key is a valid ECDSA key for TLS, so the general diagnosis found nothing wrong.
         _ if rustls::crypto::aws_lc_rs::sign::any_ecdsa_type(key).is_ok() => {
             KeyFault::NotForMail(CURVE.to_owned())
         }
@@ -62,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_all_forms_sign_mail() {
+    fn dkim_keys_load_in_every_format() {
         for (arguments, algorithm, bits) in [
             ("genrsa -traditional 1024", Algorithm::RsaSha256, 1024),
             ("genrsa 1024", Algorithm::RsaSha256, 1024),
@@ -79,16 +81,16 @@ mod tests {
     }
 
     #[test]
-    fn others_are_refused_with_words() {
+    fn unusable_dkim_keys_are_rejected_with_a_reason() {
         for (text, expected) in [
             (openssl("genrsa 768"), "the RSA key has 768 bits; DKIM needs at least 1024"),
             (
                 openssl("genpkey -algorithm ec -pkeyopt ec_paramgen_curve:P-256"),
-                "elliptic curve keys cannot sign mail: DKIM knows RSA and Ed25519",
+                "elliptic curve keys cannot sign mail: DKIM supports only RSA and Ed25519",
             ),
             (
                 openssl("genpkey -algorithm ed448"),
-                "Ed448 keys cannot sign mail: DKIM knows RSA and Ed25519",
+                "Ed448 keys cannot sign mail: DKIM supports only RSA and Ed25519",
             ),
             (b"hello".to_vec(), "no private key in this file"),
             (

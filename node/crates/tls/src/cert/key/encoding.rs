@@ -1,13 +1,13 @@
-//! What a certificate file holds, and why one holds nothing that can be used.
+//! PEM parsing of certificate files, with detection of other formats for better error messages.
 //!
-//! Nothing of a file is repeated in an error: any line may be part of a private key.
+//! Errors never quote the file's content, because any line may be part of a private key.
 
 use pem::{Pem, PemError};
 use rustls_pki_types::CertificateDer;
 
 use super::KeyFault;
 
-/// What is in a file; keys are still as they stand there.
+/// The certificates and keys in a file. The keys are still raw, possibly encrypted, PEM blocks.
 pub(super) struct Content {
     pub(super) chain: Vec<CertificateDer<'static>>,
     pub(super) keys: Vec<Pem>,
@@ -15,10 +15,11 @@ pub(super) struct Content {
 
 const BEGIN: &[u8] = b"-----BEGIN ";
 
-/// Takes a file apart.
+/// Splits a file into certificates and keys.
 pub(super) fn parse(content: &[u8]) -> Result<Content, KeyFault> {
     let blocks = pem::parse_many(content).map_err(|error| KeyFault::NotPem(cause(&error)))?;
-    // A block without end is passed over by the parser; the file was not written to its end.
+    // The parser skips a block without an END line, but such a block means that the file is
+    // truncated.
     if content.windows(BEGIN.len()).filter(|part| *part == BEGIN).count() > blocks.len() {
         return Err(KeyFault::NotPem("the end of a block is missing"));
     }
@@ -37,7 +38,7 @@ pub(super) fn parse(content: &[u8]) -> Result<Content, KeyFault> {
                 return Err(KeyFault::Foreign { what: "PKCS#7", way });
             }
             tag if tag.ends_with("PRIVATE KEY") => keys.push(block),
-            // Parameters, requests and the like stand beside keys and are not needed.
+            // Ignore other blocks, such as EC parameters and certificate requests.
             _ => {}
         }
     }
@@ -46,9 +47,9 @@ pub(super) fn parse(content: &[u8]) -> Result<Content, KeyFault> {
 
 const fn cause(error: &PemError) -> &'static str {
     match error {
-        PemError::MismatchedTags(..) => "the END line of a block does not fit its BEGIN line",
+        PemError::MismatchedTags(..) => "the END line of a block does not match its BEGIN line",
         PemError::InvalidData(_) => "a block is not base64",
-        PemError::InvalidHeader(_) => "a block has an empty line, or a header that is none",
+        PemError::InvalidHeader(_) => "a block has an empty line or an invalid header",
         PemError::NotUtf8(_) => "a block is not text",
         PemError::MissingEndTag => "the end of a block is missing",
         PemError::MissingData | PemError::MissingBeginTag | PemError::MalformedFraming => {
@@ -57,14 +58,14 @@ const fn cause(error: &PemError) -> &'static str {
     }
 }
 
-/// Other forms in which certificates and keys are handed out.
+/// Detects common certificate and key formats other than PEM.
 fn foreign(content: &[u8]) -> Option<KeyFault> {
     let (what, way) = match content {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => ("UTF-16", "iconv -f UTF-16 -t UTF-8 OLD > NEW"),
         [0x30, 0x80..=0x84, ..] if x509_parser::parse_x509_certificate(content).is_ok() => {
             ("DER", "openssl x509 -inform DER -in OLD -out NEW")
         }
-        // The version, which is 3, comes first.
+        // PKCS#12 starts with its version number, 3.
         [0x30, 0x80..=0x84, rest @ ..] if rest.windows(3).take(5).any(|part| part == [2, 1, 3]) => {
             ("PKCS#12", "openssl pkcs12 -nodes -in OLD -out NEW")
         }
@@ -73,7 +74,7 @@ fn foreign(content: &[u8]) -> Option<KeyFault> {
     Some(KeyFault::Foreign { what, way })
 }
 
-/// The certificate alone: OpenSSL's own form has behind it what it is trusted for.
+/// Strips the trust settings that OpenSSL's `TRUSTED CERTIFICATE` format appends to a certificate.
 fn without_trust(mut der: Vec<u8>) -> CertificateDer<'static> {
     let behind = x509_parser::parse_x509_certificate(&der).map_or(0, |(rest, _)| rest.len());
     der.truncate(der.len() - behind);

@@ -1,5 +1,5 @@
-//! Private keys encrypted the way of RFC 1421, as OpenSSL wrote them before PKCS#8:
-//! `DEK-Info: CIPHER,IV` above a CBC-encrypted body.
+//! Legacy PEM encryption of private keys (RFC 1421), which OpenSSL used before PKCS#8: a `DEK-Info:
+//! CIPHER,IV` header above a CBC-encrypted body.
 
 use aes::cipher::block_padding::Pkcs7;
 use aes::cipher::{BlockModeDecrypt, KeyIvInit};
@@ -28,7 +28,8 @@ pub(super) fn decrypt(
         "AES-256-CBC" => open::<cbc::Decryptor<aes::Aes256>>(&key(32), &iv, body),
         other => return Err(KeyFault::UnsupportedEncryption(other.to_owned())),
     };
-    // Padding alone accepts one wrong password in 244; a whole DER sequence besides, none.
+    // The padding check alone accepts one wrong password in 244. Also requiring a complete DER
+    // sequence rules those out.
     plain.filter(|plain| diagnose::is_one_sequence(plain)).ok_or(KeyFault::WrongPassword)
 }
 

@@ -6,7 +6,7 @@ use crate::cert::summary;
 
 const PASSWORD: &str = "pässword with blanks";
 
-/// A directory in which the program openssl makes keys.
+/// A temporary directory in which `openssl` generates keys.
 struct Workshop {
     directory: tempfile::TempDir,
 }
@@ -20,7 +20,7 @@ impl Workshop {
         self.directory.path().join(name)
     }
 
-    /// Runs `openssl`, arguments split at blanks; `%` stands for the password.
+    /// Runs `openssl` with the arguments split at spaces. `%` stands for the password.
     fn openssl(&self, arguments: &str) {
         let arguments = arguments.split(' ').map(|a| if a == "%" { PASSWORD } else { a });
         let output = Command::new("openssl")
@@ -31,7 +31,7 @@ impl Workshop {
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
 
-    /// A key `NAME.key` by `genpkey` and a certificate `NAME.crt` for it.
+    /// Generates a key `NAME.key` with `genpkey`, and a certificate `NAME.crt` for it.
     fn pair(&self, name: &str, options: &str) {
         self.openssl(&format!("genpkey {options} -out {name}.key"));
         self.certificate(name);
@@ -43,7 +43,7 @@ impl Workshop {
         ));
     }
 
-    /// Puts files together into one certificate file.
+    /// Concatenates files into one certificate file.
     fn file(&self, name: &str, parts: &[&str]) -> CertificateFile {
         let content: Vec<u8> =
             parts.iter().flat_map(|part| std::fs::read(self.path(part)).expect(part)).collect();
@@ -54,7 +54,7 @@ impl Workshop {
         CertificateFile { path, password: None }
     }
 
-    /// Checks one encrypted form: right, wrong and missing password.
+    /// Checks an encrypted key with the right password, wrong ones, and none.
     fn check_encrypted(&self, name: &str, key: &str) {
         let file = self.file(&format!("{key}.pem"), &[&format!("{name}.crt"), key]);
         let with = |password: &str| CertificateFile {
@@ -79,7 +79,7 @@ fn fault(file: &CertificateFile) -> KeyFault {
 }
 
 #[test]
-fn plain_keys_of_every_form_load() {
+fn unencrypted_keys_load_in_every_format() {
     let shop = Workshop::new();
     shop.pair("rsa", "-algorithm RSA -pkeyopt rsa_keygen_bits:2048");
     shop.openssl("rsa -in rsa.key -traditional -out rsa.pkcs1");
@@ -107,12 +107,12 @@ fn plain_keys_of_every_form_load() {
 }
 
 #[test]
-fn keys_encrypted_the_old_way_need_their_password() {
+fn legacy_encrypted_keys_need_their_password() {
     let shop = Workshop::new();
     shop.pair("rsa", "-algorithm RSA -pkeyopt rsa_keygen_bits:2048");
     shop.pair("ec", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
     for cipher in ["des", "des3", "aes128", "aes192", "aes256"] {
-        // Single DES lives in OpenSSL's legacy provider.
+        // Single DES requires OpenSSL's legacy provider.
         let common = format!("-provider legacy -provider default -{cipher} -passout");
         for (name, program) in [("rsa", "rsa -traditional"), ("ec", "ec")] {
             let key = format!("{name}.{cipher}");
@@ -146,7 +146,7 @@ fn keys_encrypted_in_pkcs8_need_their_password() {
 }
 
 #[test]
-fn encryption_that_is_too_old_is_named_with_the_way_out() {
+fn obsolete_encryption_is_rejected_with_a_conversion_command() {
     let shop = Workshop::new();
     shop.pair("ec", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
     for scheme in ["PBE-SHA1-3DES", "PBE-MD5-DES"] {
@@ -163,7 +163,7 @@ fn encryption_that_is_too_old_is_named_with_the_way_out() {
 }
 
 #[test]
-fn keys_that_cannot_serve_are_refused_by_name() {
+fn unsupported_keys_are_rejected_with_their_type() {
     let shop = Workshop::new();
     let check = |name: &str, options: &str, expected: KeyFault| {
         shop.pair(name, options);
@@ -185,12 +185,12 @@ fn keys_that_cannot_serve_are_refused_by_name() {
 }
 
 #[test]
-fn a_curve_without_a_name_is_refused_with_the_way_out() {
+fn explicit_curve_parameters_are_rejected_with_a_conversion_command() {
     let shop = Workshop::new();
     let curve = "-algorithm EC -pkeyopt ec_paramgen_curve:P-256 -pkeyopt ec_param_enc:explicit";
     shop.pair("long", curve);
     shop.openssl("ec -in long.key -out long.sec1");
-    // As the error says.
+    // Run the command that the error message suggests.
     shop.openssl("ec -in long.sec1 -param_enc named_curve -out named.key");
     shop.certificate("named");
     for parts in [["long.crt", "long.key"], ["long.crt", "long.sec1"], ["long.crt", "named.key"]] {
@@ -201,12 +201,12 @@ fn a_curve_without_a_name_is_refused_with_the_way_out() {
     let alone = shop.file("alone.pem", &["long.crt"]);
     let key = shop.file("alone.key", &["named.key"]);
     let text = load_with(&alone, &[key]).unwrap_err().to_string();
-    assert!(text.contains("alone.pem: the curve of the EC key is spelled out"), "{text}");
-    load(&shop.file("file.pem", &["named.crt", "named.key"])).expect("the way out leads out");
+    assert!(text.contains("alone.pem: the EC key has explicit parameters"), "{text}");
+    load(&shop.file("file.pem", &["named.crt", "named.key"])).expect("the suggested conversion produces a usable key");
 }
 
 #[test]
-fn incomplete_files_are_refused_by_what_they_lack() {
+fn errors_for_incomplete_files_name_the_missing_part() {
     let shop = Workshop::new();
     shop.pair("one", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
     shop.pair("two", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
@@ -231,7 +231,7 @@ fn incomplete_files_are_refused_by_what_they_lack() {
 }
 
 #[test]
-fn of_several_keys_the_one_that_belongs_to_the_certificate_is_taken() {
+fn the_matching_key_is_chosen_among_several() {
     let shop = Workshop::new();
     shop.pair("one", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
     shop.pair("two", "-algorithm ED25519");
@@ -247,7 +247,7 @@ fn of_several_keys_the_one_that_belongs_to_the_certificate_is_taken() {
 }
 
 #[test]
-fn no_part_of_a_key_is_repeated_in_an_error() {
+fn errors_never_contain_key_material() {
     let shop = Workshop::new();
     shop.pair("one", "-algorithm ED25519");
     let text = std::fs::read_to_string(shop.path("one.key")).unwrap();
@@ -263,7 +263,7 @@ fn no_part_of_a_key_is_repeated_in_an_error() {
 }
 
 #[test]
-fn files_of_other_forms_are_refused_with_the_way_out() {
+fn other_formats_are_rejected_with_a_conversion_command() {
     let shop = Workshop::new();
     shop.pair("one", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
     shop.openssl("x509 -in one.crt -outform DER -out one.der");
@@ -284,7 +284,7 @@ fn files_of_other_forms_are_refused_with_the_way_out() {
         let text = load(&shop.file("file.pem", parts)).unwrap_err().to_string();
         assert!(text.contains(expected), "{parts:?}: {text}");
     }
-    // What OpenSSL adds to its own form is left away.
+    // The trust settings in OpenSSL's `TRUSTED CERTIFICATE` format are stripped.
     shop.openssl("x509 -in one.crt -trustout -addtrust serverAuth -out one.trusted");
     let loaded = load(&shop.file("file.pem", &["one.key", "one.trusted"])).expect("loads");
     let plain = load(&shop.file("file.pem", &["one.key", "one.crt"])).expect("loads");
@@ -292,7 +292,7 @@ fn files_of_other_forms_are_refused_with_the_way_out() {
 }
 
 #[test]
-fn a_key_may_stand_in_a_file_of_its_own() {
+fn the_key_may_be_in_a_separate_file() {
     let shop = Workshop::new();
     for name in ["one", "two"] {
         shop.pair(name, "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
@@ -304,11 +304,11 @@ fn a_key_may_stand_in_a_file_of_its_own() {
     };
     let one = shop.file("one.pem", &["one.crt"]);
     let keys = [private("locked.key", Some("sesame")), private("one.key", None)];
-    let loaded = load_with(&one, &keys).expect("the second file has it");
+    let loaded = load_with(&one, &keys).expect("the second file has the key");
     assert!(loaded.certified.keys_match().is_ok());
     assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
     let two = shop.file("two.pem", &["two.crt"]);
-    assert!(load_with(&two, &keys).is_ok(), "the first file has it");
+    assert!(load_with(&two, &keys).is_ok(), "the first file has the key");
 
     let check = |keys: &[CertificateFile], expected: &str| {
         let text = load_with(&one, keys).unwrap_err().to_string();
@@ -319,7 +319,7 @@ fn a_key_may_stand_in_a_file_of_its_own() {
     check(&[private("locked.key", Some("x"))], "locked.key.alone: wrong password");
     check(&[private("locked.key", None)], "locked.key.alone: the private key is encrypted");
     check(std::slice::from_ref(&two), "two.pem: no private key");
-    // The mode of a file without a key is nobody's concern, that of the key is.
+    // Only the permissions of the file that holds the key matter.
     let open = |path: &Path| {
         let mode = std::os::unix::fs::PermissionsExt::from_mode(0o644);
         std::fs::set_permissions(path, mode).unwrap();
@@ -332,7 +332,7 @@ fn a_key_may_stand_in_a_file_of_its_own() {
 }
 
 #[test]
-fn a_key_that_others_can_read_is_warned_of() {
+fn loose_key_file_permissions_cause_a_warning() {
     let shop = Workshop::new();
     shop.pair("one", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
     let file = shop.file("file.pem", &["one.crt", "one.key"]);
@@ -349,7 +349,7 @@ fn a_key_that_others_can_read_is_warned_of() {
 }
 
 #[test]
-fn a_chain_in_any_order_is_sent_in_the_right_one() {
+fn a_chain_in_any_order_is_sorted() {
     let shop = Workshop::new();
     let authority = rcgen_authority("root");
     let (middle, middle_pem) = issued_authority("middle", &authority);
@@ -396,7 +396,8 @@ fn issued_authority(
     (rcgen::Issuer::new(authority_parameters(name), key), certificate.pem())
 }
 
-/// Blocks of every kind that is read, with any content and any statement on their encryption.
+/// Generates files with PEM blocks of every supported type, arbitrary content and arbitrary
+/// encryption headers.
 fn any_file() -> impl proptest::strategy::Strategy<Value = Vec<u8>> {
     use proptest::prelude::*;
     let tags = [
@@ -416,7 +417,7 @@ fn any_file() -> impl proptest::strategy::Strategy<Value = Vec<u8>> {
     ];
     let content = prop_oneof![
         proptest::collection::vec(any::<u8>(), 0..200),
-        // Nested sequences with lengths of their own.
+        // Bytes that resemble nested DER sequences with arbitrary lengths.
         proptest::collection::vec(
             prop_oneof![Just(0x30), Just(0x02), Just(0x82), any::<u8>()],
             0..90
@@ -437,12 +438,12 @@ fn any_file() -> impl proptest::strategy::Strategy<Value = Vec<u8>> {
 
 proptest::proptest! {
     #[test]
-    fn any_content_of_a_certificate_file_is_survived(bytes in any_file(), password in ".{0,8}") {
+    fn arbitrary_file_content_does_not_panic(bytes in any_file(), password in ".{0,8}") {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("any.pem");
         std::fs::write(&path, &bytes).unwrap();
         let file = CertificateFile { path, password: Some(password) };
-        // Random bytes are no certificate.
+        // Random bytes are never a valid certificate.
         proptest::prop_assert!(load_with(&file, std::slice::from_ref(&file)).is_err());
     }
 }

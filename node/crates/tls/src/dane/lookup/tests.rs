@@ -9,7 +9,7 @@ use super::*;
 const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 const GOOD: &str = "3 1 1 0000000000000000000000000000000000000000000000000000000000000000";
 
-/// What a name server says.
+/// The answers of a fake name server.
 struct Zone {
     mx: Result<Signed<Mx>, Unanswered>,
     host: Result<SignedHost, Unanswered>,
@@ -17,7 +17,7 @@ struct Zone {
 }
 
 impl Zone {
-    /// Everything signed, without TLSA records.
+    /// A fully signed zone without TLSA records.
     fn signed() -> Self {
         let mx = Mx { preference: 10, host: "mx.d.example".to_owned() };
         let host = SignedHost {
@@ -47,15 +47,15 @@ impl Zone {
 
 impl Resolve for Zone {
     fn mx(&self, _: String) -> BoxFuture<'_, Result<Vec<Mx>, DnsError>> {
-        unreachable!("only signed answers are asked for")
+        unreachable!("only DNSSEC queries are expected")
     }
 
     fn addresses(&self, _: String) -> BoxFuture<'_, Result<Vec<IpAddr>, DnsError>> {
-        unreachable!("only signed answers are asked for")
+        unreachable!("only DNSSEC queries are expected")
     }
 
     fn names(&self, _: IpAddr) -> BoxFuture<'_, Result<Vec<String>, DnsError>> {
-        unreachable!("only signed answers are asked for")
+        unreachable!("only DNSSEC queries are expected")
     }
 
     fn clear_cache(&self) {}
@@ -85,7 +85,7 @@ impl Validate for Zone {
 
 fn look(zone: &Zone, domain: Option<&str>) -> Found {
     let target = Target { domain, host: "mx.d.example", address: ADDRESS, port: 25 };
-    find(zone, target).now_or_never().expect("nothing to wait for")
+    find(zone, target).now_or_never().expect("the fake resolver answers immediately")
 }
 
 fn check(zone: &Zone, state: Dane, sound_route: bool) -> Found {
@@ -98,7 +98,7 @@ const OWN: &str = "_25._tcp.mx.d.example";
 const REAL: &str = "_25._tcp.real.example";
 
 #[test]
-fn signed_records_are_used_and_their_absence_is_believed() {
+fn signed_records_and_signed_denials_are_trusted() {
     check(&Zone::signed(), Dane::Absent, true);
     let found = check(&Zone::signed().with(OWN, &[GOOD], Security::Secure), Dane::Usable, true);
     assert_eq!((found.base.as_str(), found.records.len()), ("mx.d.example", 1));
@@ -109,7 +109,7 @@ fn signed_records_are_used_and_their_absence_is_believed() {
 }
 
 #[test]
-fn nothing_is_built_on_unsigned_ground() {
+fn dane_does_not_apply_if_mx_or_address_records_are_unsigned() {
     let mut zone = Zone::signed().with(OWN, &[GOOD], Security::Secure);
     zone.mx.as_mut().unwrap().security = Security::Insecure;
     check(&zone, Dane::Absent, false);
@@ -119,7 +119,7 @@ fn nothing_is_built_on_unsigned_ground() {
 }
 
 #[test]
-fn what_does_not_validate_stops_the_host_at_every_step() {
+fn a_validation_failure_at_any_step_is_bogus() {
     for why in [Unanswered::Bogus, Unanswered::Failed("DNS server answered SERVFAIL".to_owned())] {
         let usable = || Zone::signed().with(OWN, &[GOOD], Security::Secure);
         let zones = [
@@ -136,7 +136,7 @@ fn what_does_not_validate_stops_the_host_at_every_step() {
 }
 
 #[test]
-fn a_route_that_signed_records_do_not_bear_out_is_not_taken() {
+fn a_route_that_contradicts_the_dns_answers_is_bogus() {
     let mut zone = Zone::signed();
     zone.mx.as_mut().unwrap().records[0].host = "other.example".to_owned();
     assert_eq!(look(&zone, Some("d.example")).state, Dane::Bogus);
@@ -148,11 +148,11 @@ fn a_route_that_signed_records_do_not_bear_out_is_not_taken() {
 }
 
 #[test]
-fn a_host_that_an_unsigned_record_has_named_is_not_vouched_for_by_taking_the_record_back() {
+fn an_unsigned_empty_mx_answer_does_not_authenticate_another_host() {
     let mut zone = Zone::signed();
     zone.mx = Ok(Signed { records: Vec::new(), security: Security::Insecure });
     check(&zone, Dane::Absent, false);
-    // The domain itself needs no record.
+    // The domain itself needs no MX record.
     let target =
         Target { domain: Some("d.example"), host: "d.example", address: ADDRESS, port: 25 };
     let found = find(&zone, target).now_or_never().unwrap();
@@ -160,7 +160,7 @@ fn a_host_that_an_unsigned_record_has_named_is_not_vouched_for_by_taking_the_rec
 }
 
 #[test]
-fn of_an_alias_the_end_counts_first() {
+fn the_cname_target_is_tried_before_the_original_name() {
     use Security::{Insecure, Secure};
     let aliased = |security, first| Zone::signed().alias(security, first);
     let found = check(&aliased(Secure, Secure).with(REAL, &[GOOD], Secure), Dane::Usable, true);
@@ -179,7 +179,7 @@ fn of_an_alias_the_end_counts_first() {
 }
 
 #[test]
-fn a_configured_host_needs_no_exchanger_and_an_address_has_no_records() {
+fn a_configured_host_needs_no_mx_and_an_ip_address_has_no_tlsa() {
     let found = look(&Zone::signed().with(OWN, &[GOOD], Security::Secure), None);
     assert_eq!((found.state, found.sound_route), (Dane::Usable, true));
     let target = Target { domain: None, host: "192.0.2.1", address: ADDRESS, port: 25 };

@@ -1,21 +1,22 @@
-//! The words of OpenSSL's cipher language, seen from the six TLS 1.2 suites of [`name::TLS12`].
+//! The keywords of OpenSSL's cipher string language, mapped to the six TLS 1.2 suites of
+//! [`name::TLS12`].
 
 use crate::suite::openssl_names;
 
-/// Strength classes of OpenSSL; a suite can be in two.
+/// OpenSSL's strength classes, as bits. A suite can be in two of them.
 const HIGH: u8 = 1;
 const FIPS: u8 = 2;
 const MEDIUM: u8 = 4;
 const LOW: u8 = 8;
-/// All strength classes: words that name one exclude each other.
+/// Mask of all strength classes. Combined keywords that name different classes match nothing.
 pub(super) const STRENGTH_MASK: u8 = HIGH | FIPS | MEDIUM | LOW;
 
-/// What a word is true of.
+/// The suites that a keyword matches.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Atom {
     /// Bit n stands for the suite in row n of [`name::TLS12`].
     pub(super) suites: u8,
-    /// Classes that the word names; zero when it names none.
+    /// The strength classes that the keyword names, or zero if it names none.
     pub(super) strength: u8,
 }
 
@@ -27,7 +28,7 @@ const CHACHA20: u8 = 0b00_1100;
 const AES128: u8 = 0b11_0000;
 const AES: u8 = AES128 | AES256;
 
-/// Words that are true of some of the six suites.
+/// Keywords with the subset of the six suites that they match.
 const SELECTING: [(&str, Atom); 22] = [
     of("ALL", ALL),
     of("kEECDH", ALL),
@@ -48,7 +49,7 @@ const SELECTING: [(&str, Atom); 22] = [
     class("FIPS", FIPS),
     class("MEDIUM", MEDIUM),
     class("LOW", LOW),
-    // Words for suites that no version of OpenSSL has by default any more.
+    // Keywords for suites that current OpenSSL versions no longer include by default.
     of("RC4", 0),
     of("3DES", 0),
     of("EXPORT", 0),
@@ -62,12 +63,12 @@ const fn class(word: &'static str, strength: u8) -> (&'static str, Atom) {
     (word, Atom { suites: ALL, strength })
 }
 
-/// Classes of the suite in a row of [`name::TLS12`].
+/// The strength classes of the suite at `index` in [`name::TLS12`].
 pub(super) const fn strength_of(index: usize) -> u8 {
     if AES & (1 << index) != 0 { HIGH | FIPS } else { HIGH }
 }
 
-/// What OpenSSL makes of a word, or none when it does not know it.
+/// Looks up a keyword. Returns `None` if OpenSSL does not know it.
 pub(super) fn find(word: &str) -> Option<Atom> {
     if let Some((_, atom)) = SELECTING.iter().find(|(name, _)| *name == word) {
         return Some(*atom);
@@ -79,14 +80,14 @@ pub(super) fn find(word: &str) -> Option<Atom> {
     OTHERS.contains(&word).then_some(Atom { suites: 0, strength: 0 })
 }
 
-/// Every word that means something.
+/// All known keywords and suite names.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     let selecting = SELECTING.iter().map(|(name, _)| *name);
     selecting.chain(openssl_names::TLS12.iter().map(|row| row.name)).chain(OTHERS.iter().copied())
 }
 
-/// The known name that looks most like `word`, when one looks like it at all. Case is the usual
-/// mistake: the language distinguishes it.
+/// The known name that is most similar to `word`, if any is close. The comparison ignores case,
+/// because the language is case-sensitive and wrong case is the usual mistake.
 pub(super) fn nearest(
     word: &str,
     known: impl Iterator<Item = &'static str>,
@@ -99,7 +100,8 @@ pub(super) fn nearest(
         .map(|(_, name)| name)
 }
 
-/// Suite B profiles at the head of a string replace the string (RFC 6460).
+/// If the string starts with a Suite B profile (RFC 6460), returns the list that replaces the whole
+/// string.
 pub(super) fn suite_b(text: &str) -> Option<&'static str> {
     const PROFILES: [(&str, &str); 4] = [
         ("SUITEB128ONLY", "ECDHE-ECDSA-AES128-GCM-SHA256"),
@@ -110,12 +112,12 @@ pub(super) fn suite_b(text: &str) -> Option<&'static str> {
     PROFILES.iter().find(|(profile, _)| text.starts_with(profile)).map(|(_, list)| *list)
 }
 
-/// TLS 1.3 suites that OpenSSL has and rustls has not.
+/// TLS 1.3 suites that OpenSSL supports and rustls does not.
 pub(super) const TLS13_UNAVAILABLE: [&str; 2] =
     ["TLS_AES_128_CCM_SHA256", "TLS_AES_128_CCM_8_SHA256"];
 
-/// Words that OpenSSL knows and that are true of none of the six suites. `RSA`, `SHA256` and
-/// `SHA384` are here because they name the key exchange and the MAC: these suites have neither.
+/// OpenSSL keywords that match none of the six suites. `RSA`, `SHA256` and `SHA384` are here
+/// because they mean RSA key exchange and an HMAC, which these suites do not use.
 #[rustfmt::skip]
 const OTHERS: &[&str] = &[
     "COMPLEMENTOFALL", "COMPLEMENTOFDEFAULT", "kRSA", "kEDH", "kDHE", "DH", "kPSK", "kRSAPSK",

@@ -1,10 +1,11 @@
-//! The working list of a cipher string: OpenSSL's rules applied one after the other.
+//! Evaluator for cipher strings, which applies OpenSSL's rules one by one to a working list of
+//! suites.
 
 use super::atom::{self, Atom, STRENGTH_MASK};
 use super::{Note, Suite};
 use crate::suite::openssl_names;
 
-/// What a token asks for: suites by bit, narrowed by strength classes.
+/// The suites that a token selects: a bit set, restricted by strength classes.
 #[derive(Clone, Copy)]
 struct Wanted {
     suites: u8,
@@ -16,7 +17,8 @@ impl Wanted {
         Self { suites: u8::MAX, strength: 0 }
     }
 
-    /// None when nothing can have both properties: OpenSSL then ignores the whole token.
+    /// Intersects with a keyword. Returns `None` if the strength classes conflict, in which case
+    /// OpenSSL ignores the whole token.
     fn and(self, atom: &Atom) -> Option<Self> {
         let strength = match (self.strength, atom.strength & STRENGTH_MASK) {
             (0, other) | (other, 0) => other,
@@ -38,7 +40,7 @@ struct Entry {
     active: bool,
 }
 
-/// OpenSSL's working list: every suite not killed, active or not.
+/// OpenSSL's working list: all suites, active or inactive, that `!` has not removed.
 pub(super) struct List {
     entries: Vec<Entry>,
     notes: Vec<Note>,
@@ -52,12 +54,13 @@ impl Default for List {
 }
 
 impl List {
-    /// Activates every suite: what `DEFAULT` at the head of a string does.
+    /// Activates all suites, as `DEFAULT` at the start of a string does.
     pub(super) fn add_all(&mut self) {
         self.add(Wanted::all());
     }
 
-    /// Applies the rule at the head of `text` and returns the rest; none when it is malformed.
+    /// Applies the rule at the start of `text` and returns the remaining text, or `None` if the
+    /// rule is malformed.
     pub(super) fn rule<'a>(&mut self, text: &'a str) -> Option<&'a str> {
         let first = text.chars().next()?;
         if is_separator(first) {
@@ -80,7 +83,7 @@ impl List {
         Some(skip_to_separator(rest))
     }
 
-    /// `@STRENGTH` and `@SECLEVEL=n`; the rest of the token is thrown away.
+    /// Handles `@STRENGTH` and `@SECLEVEL=n`. The rest of the token is ignored.
     fn command<'a>(&mut self, body: &'a str) -> Option<&'a str> {
         let (word, rest) = word(body);
         match word.as_bytes() {
@@ -93,7 +96,8 @@ impl List {
         Some(skip_to_separator(rest))
     }
 
-    /// Reads `A+B+C`: what it asks for, or none when it is to be ignored, and where it ended.
+    /// Parses a token such as `A+B+C`. Returns its selection (`None` if the token is to be ignored)
+    /// and the remaining text.
     fn token<'a>(&mut self, body: &'a str, sign: char) -> Option<(Option<Wanted>, &'a str)> {
         let mut wanted = Wanted::all();
         let mut rest = body;
@@ -120,7 +124,8 @@ impl List {
         }
     }
 
-    /// Only what was to be added is worth a word: what is to be taken away is not here anyway.
+    /// Warns if a token that adds suites matches none. Removing or reordering unsupported suites is
+    /// harmless.
     fn note_unavailable(&mut self, text: &str, sign: char, wanted: Option<Wanted>) {
         let selects =
             |wanted: Wanted| (0..openssl_names::TLS12.len()).any(|index| wanted.has(index));
@@ -129,21 +134,22 @@ impl List {
         }
     }
 
-    /// Inactive ones become active at the end of the list, in their order.
+    /// Activates the matching inactive suites and moves them to the end, keeping their order.
     fn add(&mut self, wanted: Wanted) {
         let (moved, kept) = self.split(|e| !e.active && wanted.has(e.index));
         self.entries = kept;
         self.entries.extend(moved.into_iter().map(|e| Entry { active: true, ..e }));
     }
 
-    /// Active ones move to the end, in their order.
+    /// Moves the matching active suites to the end, keeping their order.
     fn order(&mut self, wanted: Wanted) {
         let (moved, kept) = self.split(|e| e.active && wanted.has(e.index));
         self.entries = kept;
         self.entries.extend(moved);
     }
 
-    /// Active ones become inactive at the head, in their order: adding again restores it.
+    /// Deactivates the matching active suites and moves them to the front, so that adding them
+    /// again restores their order.
     fn remove(&mut self, wanted: Wanted) {
         let (moved, kept) = self.split(|e| e.active && wanted.has(e.index));
         self.entries = moved.into_iter().map(|e| Entry { active: false, ..e }).collect();
@@ -174,7 +180,7 @@ const fn is_separator(c: char) -> bool {
     matches!(c, ':' | ' ' | ';' | ',')
 }
 
-/// Splits off the longest run of characters that names are made of.
+/// Splits off the longest prefix that consists of keyword characters.
 fn word(text: &str) -> (&str, &str) {
     let end = text
         .find(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '-' | '_' | '.' | '='))

@@ -7,7 +7,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::*;
 use crate::suite::openssl_names;
 
-/// Suites abbreviated: E or R for the certificate, then the cipher.
+/// Abbreviates suites as E (ECDSA) or R (RSA), followed by the cipher.
 fn short(suites: &[Suite]) -> String {
     let word = |s: &Suite| {
         let cert = if s.name.contains("ECDSA") { "E" } else { "R" };
@@ -46,7 +46,7 @@ fn strings_select_and_order_as_openssl_does() {
 }
 
 #[test]
-fn strings_without_effect_are_explained() {
+fn keywords_without_effect_cause_warnings() {
     let check = |text: &str, expected: &[&str]| {
         let notes = select(text).expect(text).notes;
         assert_eq!(notes.iter().map(ToString::to_string).collect::<Vec<_>>(), expected, "{text}");
@@ -68,7 +68,7 @@ fn strings_without_effect_are_explained() {
 }
 
 #[test]
-fn strings_that_select_nothing_or_are_malformed_are_refused() {
+fn empty_selections_and_malformed_strings_are_rejected() {
     let check = |text: &str, expected: &str| {
         let message = select(text).expect_err(text).to_string();
         assert!(message.contains(expected), "{text}: {message}");
@@ -102,7 +102,8 @@ fn tls13_lists_select_in_their_order() {
     assert!(select_tls13(Some("")).is_err());
 }
 
-/// The reference: the part of OpenSSL's answer that rustls has, none when it refuses the string.
+/// The reference result: the suites that `openssl ciphers` selects and rustls supports, or `None`
+/// if it rejects the string.
 fn openssl(text: &str) -> Option<Vec<Suite>> {
     let output = Command::new("openssl")
         .args(["ciphers", "--", text])
@@ -130,12 +131,13 @@ fn random_string(rng: &mut StdRng, words: &[&str]) -> String {
     format!("{start}{}", tokens.join([":", ":", " ", ",", ";"].choose(rng).unwrap()))
 }
 
-/// Words that select something are drawn as often as all the others together.
+/// The keywords for random strings, weighted so that those that select a suite make up half of the
+/// draws.
 fn vocabulary() -> Vec<&'static str> {
     let selecting = ["HIGH", "FIPS", "AES", "AES128", "AES256", "CHACHA20", "aRSA", "aECDSA"];
     let ours: Vec<_> = openssl_names::TLS12.iter().map(|row| row.name).chain(selecting).collect();
     let known = atom::names().filter(|word| {
-        // A quirk of OpenSSL's own: this one is a mask bit of its own inside an intersection.
+        // An OpenSSL quirk: within an intersection, this keyword acts as a separate mask bit.
         *word != "COMPLEMENTOFDEFAULT"
     });
     let mut words: Vec<_> = known.chain(["DEFAULT", "nonsense", "high"]).collect();
