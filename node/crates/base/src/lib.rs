@@ -13,6 +13,6 @@ pub const VERSION: &str = if cfg!(feature = "next-format") {
     env!("CARGO_PKG_VERSION")
 };
 
-/// Days that a schedule may have. Nodes refuse to count by a longer one when they apply an entry: all
-/// versions must agree on it.
+/// The maximum number of days in a schedule. Nodes reject a longer schedule when they apply a Raft
+/// log entry, so all versions must agree on this value.
 pub const DAYS_MAX: usize = 1000;

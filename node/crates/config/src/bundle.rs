@@ -1,4 +1,5 @@
-//! A configuration that nodes share, as it travels: the main file and all that it includes.
+//! A configuration bundle: the main file of the cluster's shared configuration and all files that
+//! it includes, in the form in which they are sent between nodes.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -9,44 +10,44 @@ use crate::diagnostic::Diagnostics;
 use crate::source::{Files, normalized};
 use crate::syntax::parser;
 
-/// All files of a bundle together have at most this many bytes.
+/// The maximum total size of the files in a bundle.
 pub(crate) const MAX_BUNDLE_BYTES: usize = 2 * 1024 * 1024;
 /// A bundle has at most this many files.
 const MAX_BUNDLE_FILES: usize = 1_000;
 
-/// Name and text of the main file, then of those that it includes. Names are relative to the main
-/// file's directory, or absolute where they were included so.
+/// The name and text of the main file, followed by those of the included files. Names are relative
+/// to the main file's directory, or absolute if they were included by an absolute path.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Bundle {
     files: Vec<(String, String)>,
 }
 
-/// Says the names only: texts may hold passwords.
+/// Prints only the file names, because the contents may include passwords.
 impl std::fmt::Debug for Bundle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.files.iter().map(|(name, _)| name)).finish()
     }
 }
 
-/// Why files are no bundle.
+/// Why a set of files is not a valid bundle.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BundleError {
     /// There is no main file.
-    #[error("there is no file in it")]
+    #[error("the configuration contains no files")]
     Empty,
-    /// It cannot be kept.
-    #[error("the files are larger than 2 MiB together")]
+    /// The files exceed the total size limit.
+    #[error("the files are larger than 2 MiB in total")]
     TooLarge,
-    /// It cannot be kept.
+    /// The number of files exceeds the limit.
     #[error("there are more than {MAX_BUNDLE_FILES} files")]
     TooMany,
-    /// Only one text can count.
-    #[error("{0} is in it twice")]
+    /// Two files have the same name.
+    #[error("the configuration contains {0} twice")]
     Twice(String),
 }
 
 impl Bundle {
-    /// A bundle of these files, the main one first.
+    /// Creates a bundle from these files. The main file comes first.
     ///
     /// # Errors
     /// See [`BundleError`].
@@ -77,21 +78,22 @@ impl Bundle {
         &self.files
     }
 
-    /// The same, to be kept elsewhere.
+    /// Consumes the bundle and returns the name and text of each file.
     #[must_use]
     pub fn into_files(self) -> Vec<(String, String)> {
         self.files
     }
 
-    /// Is there nothing in it but comments?
+    /// Whether the files contain only comments and whitespace.
     #[must_use]
     pub fn is_blank(&self) -> bool {
         let says = |line: &str| !line.split('#').next().unwrap_or_default().trim().is_empty();
         !self.files.iter().any(|(_, text)| text.lines().any(says))
     }
 
-    /// Names and patterns that it includes, and that are neither in it nor among `asked`, of which
-    /// all that there is has been added. What the added files include shows only the next time.
+    /// The included file names and glob patterns that the caller still has to supply: those neither
+    /// in the bundle nor in `asked`, for which the caller has already added every existing file.
+    /// Includes within newly added files are only found by the next call.
     #[must_use]
     pub fn missing(&self, asked: &[String]) -> Vec<String> {
         let files = BundleFiles::new(self, Path::new(""));
@@ -102,11 +104,12 @@ impl Bundle {
     }
 }
 
-/// The files of a bundle, seen below a directory that exists in messages only.
+/// A read-only view of a bundle's files, under a virtual directory that appears only in
+/// diagnostics.
 pub(crate) struct BundleFiles<'a> {
     bundle: &'a Bundle,
     below: PathBuf,
-    /// What was looked for and is not there, and every pattern.
+    /// The files that were requested but not found, and every glob pattern that was expanded.
     missing: RefCell<BTreeSet<String>>,
 }
 
@@ -121,7 +124,8 @@ impl<'a> BundleFiles<'a> {
         self.below.join(name.unwrap_or_default())
     }
 
-    /// The name in the bundle. An absolute one stands below nothing.
+    /// Converts a path to its name in the bundle. Absolute names have no virtual directory to
+    /// strip.
     fn inside(&self, path: &Path) -> PathBuf {
         normalized(path.strip_prefix(&self.below).unwrap_or(path))
     }
@@ -171,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_included_and_not_there_is_named_step_by_step() {
+    fn missing_includes_are_reported_one_level_at_a_time() {
         let main = ("cluster.conf", "include a.conf\ninclude d/*.conf\n# include not.conf\n");
         assert_eq!(bundle(&[main]).missing(&[]), ["a.conf", "d/*.conf"]);
         let deeper = ("d/x.conf", "include ../b.conf\ninclude /etc/isp.conf\ninclude ../../up\n");
@@ -191,14 +195,14 @@ mod tests {
     }
 
     #[test]
-    fn comments_alone_say_nothing() {
+    fn bundle_with_only_comments_is_blank() {
         for (text, expected) in [("", true), ("\n # postmaster a@b\n", true), ("a # b", false)] {
             assert_eq!(bundle(&[("a.conf", ""), ("b.conf", text)]).is_blank(), expected, "{text}");
         }
     }
 
     #[test]
-    fn a_bundle_is_bounded() {
+    fn rejects_empty_oversized_and_duplicate_file_sets() {
         let file = |name: &str, bytes| (name.to_owned(), " ".repeat(bytes));
         assert_eq!(Bundle::new(Vec::new()), Err(BundleError::Empty));
         let large = vec![file("a", MAX_BUNDLE_BYTES)];

@@ -1,5 +1,6 @@
-//! One configuration out of two: what all nodes of a cluster share, and what a node's own file
-//! says about its machine. [`Home`] says which directive stands where.
+//! Combines the two parts of a cluster configuration: the part that all nodes share, and the node's
+//! own file with its host-specific settings. `ConfigPlacement` says which part each directive
+//! belongs in.
 
 use crate::diagnostic::{Diagnostic, Diagnostics};
 use crate::schema::checker::{self, Checked};
@@ -8,8 +9,8 @@ use crate::schema::table;
 use crate::syntax::parser::{Item, Section, Statement};
 use crate::syntax::position::Text;
 
-/// Checks both parts and makes one tree of them. `version` is that of the shared part, if it has
-/// one already.
+/// Type-checks both parts and merges them into one tree. `version` is the version number of the
+/// shared part, if one has been assigned.
 pub(crate) fn join(
     node: Vec<Item>,
     shared: Vec<Item>,
@@ -34,17 +35,17 @@ pub(crate) fn join(
     shared
 }
 
-/// Checks what is node-local of a file and passes over all the rest of it.
+/// Type-checks the node-local directives of a file and ignores all others.
 pub(crate) fn alone(node: Vec<Item>, diagnostics: &mut Diagnostics) -> Checked {
     let mut root = checker::check(node_part(node, &mut |_, _| ()), diagnostics);
     drop_shared(&mut root);
     root
 }
 
-/// Is there nothing in a configuration but what is about one machine?
+/// Whether the configuration contains only host-specific settings.
 pub(crate) fn is_local(root: &Checked) -> bool {
     let settings = root.settings.iter().all(|setting| setting.row.home != Home::Shared);
-    // A shared section may stand there for the sake of node-local ones in it.
+    // A shared section may be present only as a wrapper around node-local sections.
     let holds_local = |section: &Checked| {
         let mut inner = section.sections.iter().peekable();
         let has_any = section.settings.is_empty() && inner.peek().is_some();
@@ -60,7 +61,7 @@ fn taken(what: &str, at: &Text, version: Option<u64>) -> Diagnostic {
     Diagnostic::warning(at, message).with_help("remove it here")
 }
 
-/// Takes out of a node's own file what nodes share, and tells of each.
+/// Removes shared directives and sections from a node's own file, and calls `dropped` for each.
 fn node_part(items: Vec<Item>, dropped: &mut dyn FnMut(&str, &Text)) -> Vec<Item> {
     let mut kept = Vec::new();
     for item in items {
@@ -90,7 +91,8 @@ fn is_shared(statement: &Statement) -> bool {
     row.is_some_and(|row| row.home == Home::Shared)
 }
 
-/// A section, or of a shared one the node-local sections in it, if there are any.
+/// Returns a node-local section whole. Reduces a shared section to the node-local sections in it,
+/// or to `None` if it has none.
 fn local_sections(section: Section) -> Option<Section> {
     if section.scope.home() == Home::NodeLocal {
         return Some(section);
@@ -103,7 +105,7 @@ fn local_sections(section: Section) -> Option<Section> {
     (!body.is_empty()).then_some(Section { body, ..section })
 }
 
-/// `<domain *>` as it is written.
+/// Formats a section's opening tag as written, such as `<domain *>`.
 fn named(section: &Section) -> String {
     match section.argument.as_str() {
         "" => format!("<{}>", section.tag.as_str()),
@@ -111,7 +113,8 @@ fn named(section: &Section) -> String {
     }
 }
 
-/// What stands behind another directive on its line is seen only when values have been read.
+/// Removes the remaining shared settings and returns their keywords. A directive that follows
+/// another on the same line is found only after arguments have been parsed.
 fn drop_shared(node: &mut Checked) -> Vec<Text> {
     let mut dropped = Vec::new();
     node.settings.retain(|setting| {
@@ -124,7 +127,8 @@ fn drop_shared(node: &mut Checked) -> Vec<Text> {
     dropped
 }
 
-/// What is about one machine cannot hold for all.
+/// Reports node-local directives and sections in the shared configuration, where they would apply
+/// to every node.
 fn refuse_node_local(shared: &Checked, diagnostics: &mut Diagnostics) {
     for setting in &shared.settings {
         if setting.row.home_in(shared.scope) == Home::NodeLocal {
@@ -143,7 +147,7 @@ fn refuse_node_local(shared: &Checked, diagnostics: &mut Diagnostics) {
 }
 
 fn not_shared(what: &str, at: &Text) -> Diagnostic {
-    let message = format!("{what} is node-local: it stands in the file of each node");
+    let message = format!("{what} is node-local: it belongs in each node's own file");
     let help = "move it to the file that each mtad is started with; \
                 mtad --split-config FILE --out DIR splits a whole file";
     Diagnostic::error(at, message).with_help(help)

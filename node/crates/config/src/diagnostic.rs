@@ -1,32 +1,33 @@
-//! Errors and warnings about a configuration. All of them are collected; none stops the reading.
+//! Configuration diagnostics: errors and warnings. All of them are collected, and none stops the
+//! parsing.
 
 use std::fmt;
 
 use crate::schema::table;
 use crate::syntax::position::{Position, Text};
 
-/// More errors than this are not listed.
+/// The maximum number of diagnostics that are listed.
 const MAX_LISTED: usize = 500;
 
-/// How bad it is.
+/// The severity of a diagnostic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
-    /// The configuration is refused.
+    /// The configuration is rejected.
     Error,
-    /// The configuration is taken.
+    /// The configuration is accepted.
     Warning,
 }
 
 /// One error or warning.
 #[derive(Clone, Debug, thiserror::Error)]
 pub struct Diagnostic {
-    /// How bad it is.
+    /// Whether this is an error or a warning.
     pub severity: Severity,
     /// What is wrong, or what was ignored.
     pub message: String,
-    /// Where; none for a statement about the whole configuration.
+    /// The position in the file; `None` for a diagnostic about the whole configuration.
     pub position: Option<Position>,
-    /// Characters that the caret underlines.
+    /// The number of characters that the carets underline.
     pub width: usize,
     /// What to write instead.
     pub help: Option<String>,
@@ -72,7 +73,7 @@ impl Diagnostic {
         self
     }
 
-    /// True when the configuration is refused for it.
+    /// Whether this diagnostic causes the configuration to be rejected.
     #[must_use]
     pub fn is_error(&self) -> bool {
         self.severity == Severity::Error
@@ -111,7 +112,8 @@ fn write_help(f: &mut fmt::Formatter<'_>, help: Option<&str>) -> fmt::Result {
     }
 }
 
-/// Directives whose value must not reach a log, with the number of the first secret word.
+/// Directives whose values must not be logged, each with the 1-based index of its first secret
+/// argument.
 const SECRETS: &[(&str, usize)] = &[
     ("password", 1),
     ("auth-password", 1),
@@ -129,12 +131,13 @@ const SECRETS: &[(&str, usize)] = &[
     ("privacy-policy", 2),
 ];
 
-/// Number of the first argument of a directive that is secret, counted from 1.
+/// The 1-based index of a directive's first secret argument, if it has one.
 pub(crate) fn first_secret(name: &str) -> Option<usize> {
     SECRETS.iter().find(|(secret, _)| name.eq_ignore_ascii_case(secret)).map(|(_, first)| *first)
 }
 
-/// The same for a name that is misspelled: what follows is as secret as under the right one.
+/// The index of the first secret argument of a misspelled directive. Its arguments are as secret as
+/// those of the directive that was meant.
 fn secret_meant(name: &str) -> Option<usize> {
     if !table::named(name).is_empty() {
         return None;
@@ -145,9 +148,9 @@ fn secret_meant(name: &str) -> Option<usize> {
     near.and_then(first_secret).or(telling.then_some(1))
 }
 
-/// The line as it may be printed: the characters of a secret become asterisks.
+/// Returns the line with each character of a secret replaced by an asterisk, for printing.
 fn shown_line(line: &str) -> String {
-    // A value behind an equals sign is a mistake, and as secret as behind a blank.
+    // `name=value` is a syntax error, but the value is just as secret as in `name value`.
     let name = line.trim_start().split([' ', '\t', '=']).next().unwrap_or_default();
     let Some(first) = first_secret(name).or_else(|| secret_meant(name)) else {
         return line.to_owned();
@@ -167,18 +170,19 @@ fn shown_line(line: &str) -> String {
     shown
 }
 
-/// What stands in place of a secret in a text that is shown as a whole.
+/// The fixed-length mask that replaces a secret when a whole file is shown.
 const HIDDEN: &str = "********";
 
-/// True if the line has the mask of [`without_secrets`] in the place of a secret.
+/// Whether the line has the mask of [`without_secrets`] where a secret should be.
 #[must_use]
 pub fn has_masked_secret(line: &str) -> bool {
     let directive = line.split('#').next().unwrap_or_default();
     directive.contains(HIDDEN) && without_secrets(&directive.replace(HIDDEN, "x")).contains(HIDDEN)
 }
 
-/// The line without its secrets, to be shown as a line of a whole file. Stricter than for a
-/// message: a directive further behind and one in a comment are seen, and lengths are not told.
+/// Masks the secrets in a line, for showing a whole file. This is stricter than the masking in
+/// diagnostics: it also finds directives later in the line and in comments, and hides the length of
+/// secrets.
 #[must_use]
 pub fn without_secrets(line: &str) -> String {
     let bare = |word: &str| word.trim_start_matches('#').to_owned();
@@ -210,7 +214,8 @@ pub fn without_secrets(line: &str) -> String {
     shown
 }
 
-/// The words of a line, each with the blanks before it; blanks at the end come with no word.
+/// The words of a line, each with its leading whitespace. Trailing whitespace is paired with an
+/// empty word.
 fn words(line: &str) -> impl Iterator<Item = (&str, &str)> {
     let mut rest = line;
     std::iter::from_fn(move || {
@@ -226,7 +231,7 @@ fn words(line: &str) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
-/// Collects diagnostics, a bounded number of them.
+/// Collects a bounded number of diagnostics.
 #[derive(Debug, Default)]
 pub(crate) struct Diagnostics {
     list: Vec<Diagnostic>,
@@ -254,7 +259,7 @@ impl Diagnostics {
         self.push(Diagnostic::warning(at, message));
     }
 
-    /// Keeps the value of an `Ok`, collects an `Err`.
+    /// Returns the value of an `Ok`, or records the diagnostic of an `Err`.
     pub(crate) fn keep<T>(&mut self, result: Result<T, Diagnostic>) -> Option<T> {
         result.map_err(|diagnostic| self.push(diagnostic)).ok()
     }
@@ -263,7 +268,7 @@ impl Diagnostics {
         self.errors > 0
     }
 
-    /// All, in the order of files and lines; general ones last.
+    /// All diagnostics, sorted by file and line. Those without a position come last.
     pub(crate) fn into_sorted(mut self) -> Vec<Diagnostic> {
         self.list.sort_by(|a, b| match (&a.position, &b.position) {
             (Some(a), Some(b)) => a.cmp(b),
@@ -280,7 +285,7 @@ impl Diagnostics {
     }
 }
 
-/// The candidate that looks most like `name`, if any is near enough to be meant.
+/// The candidate most similar to `name`, if one is similar enough to be a likely typo.
 pub(crate) fn nearest<'a>(
     name: &str,
     candidates: impl IntoIterator<Item = &'a str>,
@@ -336,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_hidden_wherever_they_stand_in_a_whole_text() {
+    fn secrets_are_masked_anywhere_in_a_line() {
         for (line, shown) in [
             ("  password hunter2 x", "  password ******** ********"),
             ("tls-certificate /a.pem \"b c\"", "tls-certificate /a.pem ******** ********"),
@@ -356,14 +361,14 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_name_is_offered_only_when_it_is_near() {
+    fn a_name_is_suggested_only_when_it_is_similar() {
         let names = ["use-starttls", "require-starttls", "log-file"];
         assert_eq!(nearest("use-startls", names), Some("use-starttls"));
         assert_eq!(nearest("otype", names), None);
     }
 
     #[test]
-    fn the_list_is_bounded_and_says_so() {
+    fn the_list_is_bounded_and_reports_the_overflow() {
         let at = Text::detached("c", "x");
         let mut all = Diagnostics::default();
         for _ in 0..MAX_LISTED + 7 {
@@ -375,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mask_counts_only_in_the_place_of_a_secret() {
+    fn a_mask_is_detected_only_where_a_secret_belongs() {
         assert!(has_masked_secret(&without_secrets("  password hunter2")));
         assert!(!has_masked_secret("  password hunter2"));
         assert!(!has_masked_secret("# password ********"));

@@ -1,8 +1,8 @@
-//! A bundle as one file that means the same, for `config show`.
+//! Flattening of a bundle into a single equivalent file, for `config show`.
 //!
-//! An `include` line is replaced by the files that it names. Lists of addresses, patterns, domains and
-//! header lines cannot be written as directives, so their text is embedded in comments below the
-//! directive that names them, where the parser finds it:
+//! An `include` line is replaced by the files that it names. Files of addresses, patterns, domains
+//! and header lines cannot be written as directives, so their text is embedded in comments below
+//! the directive that names them, where the parser finds it:
 //!
 //! ```text
 //! address-file suppressed.txt
@@ -24,12 +24,13 @@ use crate::syntax::position::{SourceLine, Text};
 /// The line that announces an embedded file, and the prefix of each of its lines.
 const EMBEDDED: &str = "#embedded-file";
 const PREFIX: &str = "#|";
-/// Room for the name under which the file is pushed again.
+/// Bytes of the bundle size limit that are reserved for the file name, so that the flattened file
+/// can be pushed again.
 const NAME_BYTES: usize = 255;
 
 impl Bundle {
-    /// One text that includes nothing and means the same. `None` when that would be too large to push,
-    /// or when a file is missing.
+    /// Returns a single equivalent text without includes. Returns `None` if it would be too large
+    /// to push, or if a file is missing.
     #[must_use]
     pub fn flattened(&self) -> Option<String> {
         if let [(_, only)] = self.files() {
@@ -42,7 +43,7 @@ impl Bundle {
     }
 }
 
-/// Takes the lines of an embedded file, if one comes next.
+/// Consumes and returns the lines of an embedded file, if one comes next.
 pub(crate) fn embedded(
     lines: &mut Peekable<impl Iterator<Item = Arc<SourceLine>>>,
 ) -> Option<Vec<Arc<SourceLine>>> {
@@ -127,7 +128,7 @@ mod tests {
         Bundle::new(owned.collect()).unwrap()
     }
 
-    /// What the parser makes of a bundle, without positions.
+    /// The parse tree of a bundle, without positions.
     fn meaning(bundle: &Bundle) -> Vec<String> {
         fn outline(item: &Item) -> String {
             match item {
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_flat_text_means_the_same_and_needs_no_other_file() {
+    fn flattened_text_is_equivalent_and_self_contained() {
         let original = bundle(&[
             (
                 "main",
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_could_not_be_pushed_is_not_made() {
+    fn flattening_fails_for_oversized_or_recursive_bundles() {
         let large = "#".repeat(1 << 20);
         assert_eq!(bundle(&[("main", "include a\ninclude a\n"), ("a", &large)]).flattened(), None);
         assert_eq!(bundle(&[("main", "include a\n"), ("a", "include main\n")]).flattened(), None);

@@ -1,13 +1,13 @@
-//! PowerMTA's configuration language: table of directives, lexer, parser, scopes, checks, and the
-//! effective settings that the rest of the node reads.
+//! PowerMTA's configuration language: the directive table, lexer, parser, scopes, validation, and
+//! the effective settings that the rest of the node reads.
 //!
-//! Pure but for one thing: `include` and the main file are read through [`source::Files`], which
-//! tests replace. Nobody else reads configuration files.
+//! The only I/O is reading the main file and included files. It goes through [`source::Files`],
+//! which tests replace. No other module reads configuration files.
 //!
-//! The way of a file: `lexer` (words), `parser` (sections, included files), `checker`
-//! (typed settings by the table), `build` (effective settings), `check` (what names what), `astray`
-//! (what names nothing).
-//! No step stops at an error: all are collected in [`diagnostic`].
+//! A file passes through these stages: lexing into tokens, parsing of sections and includes, type
+//! checking against the directive table, building of the effective settings, validation of
+//! references, and detection of dangling names. No stage stops at an error: all errors are
+//! collected in [`diagnostic`].
 
 mod bundle;
 mod combine;
@@ -38,23 +38,23 @@ use self::syntax::parser;
 pub use self::syntax::position::Position;
 use self::validate::{cross_section, dangling_names, references};
 
-/// A configuration that was read, and what is to be said about it.
+/// The result of loading a configuration, with its diagnostics.
 #[derive(Debug)]
 pub struct Loaded {
-    /// None if there was an error.
+    /// The configuration, or `None` if there was an error.
     pub config: Option<Config>,
-    /// Errors and warnings in the order of the files.
+    /// Errors and warnings, in file order.
     pub diagnostics: Vec<Diagnostic>,
 }
 
-/// Reads and checks the configuration in `path`. Files that directives name are not looked at:
+/// Reads and validates the configuration in `path`. Files that directives refer to are not checked:
 /// see [`Config::file_positions`].
 #[must_use]
 pub fn load(path: &Path, files: &dyn Files) -> Loaded {
     let mut diagnostics = Diagnostics::default();
     let items = parser::parse(path, files, &mut diagnostics);
     if items.is_empty() && diagnostics.has_errors() {
-        // The file was not read: to name what it lacks would say nothing.
+        // The file could not be read, so errors about missing directives would only be noise.
         return Loaded { config: None, diagnostics: diagnostics.into_sorted() };
     }
     let mut root = checker::check(items, &mut diagnostics);
@@ -66,14 +66,15 @@ fn finish(root: &mut Checked, files: &dyn Files, mut diagnostics: Diagnostics) -
     let mut config = build::build(root, files.host_name(), &mut diagnostics);
     cross_section::check(root, &config, &mut diagnostics);
     dangling_names::check(root, &config, &mut diagnostics);
-    // Also where nodes share a configuration with nothing in it: nobody could send.
+    // This also applies when the cluster's shared configuration is empty: no client could send
+    // mail.
     config.is_part = config.server.cluster_listener.is_some() && combine::is_local(root);
     let config = (!diagnostics.has_errors()).then_some(config);
     Loaded { config, diagnostics: diagnostics.into_sorted() }
 }
 
-/// As [`load`]; but of one node's part of a cluster's configuration, which may name what only the
-/// other part has, the node-local directives alone.
+/// Like [`load`], but if the file is one node's part of a cluster configuration, loads only its
+/// node-local directives. Such a file may refer to names that only the shared part defines.
 #[must_use]
 pub fn load_own(path: &Path, files: &dyn Files) -> Loaded {
     let whole = load(path, files);
@@ -94,8 +95,8 @@ pub fn load_own(path: &Path, files: &dyn Files) -> Loaded {
     }
 }
 
-/// A listener that lacks certificates or authorities could not be opened: it waits for the other
-/// part, which may have them.
+/// Whether the listener has the certificate and CA file that its TLS settings require. Without them
+/// it cannot be opened, so it waits for the shared configuration, which may supply them.
 fn has_what_tls_needs(listener: &SmtpListener) -> bool {
     listener.tls.as_ref().map_or(!listener.immediate_tls, |tls| {
         tls.ca_file.is_some() || !(tls.require_client_certificate || tls.crl_file.is_some())
@@ -105,16 +106,16 @@ fn has_what_tls_needs(listener: &SmtpListener) -> bool {
 /// The version of the shared configuration that a node runs with.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InForce {
-    /// Its number; 0 when the node's own file is all that there is.
+    /// The version number; 0 when the node runs on its own file alone.
     pub version: u64,
-    /// The newest version that the node has tried to run with.
+    /// The newest version that the node has tried to apply.
     pub tried: u64,
-    /// Why it does not run with that one; empty when it does.
+    /// Why the node rejected version `tried`; empty if it was applied.
     pub refused: String,
 }
 
-/// Reads a node's own file and the configuration that it shares with others, and makes one
-/// configuration of both. `version` is that of the shared one, if it has a number already.
+/// Reads a node's own file and merges it with the cluster's shared configuration. `version` is the
+/// version number of the shared configuration, if one has been assigned.
 #[must_use]
 pub fn load_with(path: &Path, files: &dyn Files, shared: &Bundle, version: Option<u64>) -> Loaded {
     let below = version.map(|version| format!("cluster@{version}")).unwrap_or_default();
@@ -122,7 +123,7 @@ pub fn load_with(path: &Path, files: &dyn Files, shared: &Bundle, version: Optio
     load_parts((path, files), (&bundle.main(), &bundle), version)
 }
 
-/// The same for a shared configuration that stands in a file.
+/// Reads a node's own file and merges it with the shared configuration in the file `shared`.
 #[must_use]
 pub fn load_both(path: &Path, shared: &Path, files: &dyn Files) -> Loaded {
     load_parts((path, files), (shared, files), None)
@@ -144,8 +145,8 @@ fn load_parts(
     finish(&mut root, node_files, diagnostics)
 }
 
-/// Reads what is node-local in a node's own file, which is all that is needed to open its store.
-/// Nothing that the other part could name is checked.
+/// Reads only the node-local directives of a node's own file, which is enough to open its store.
+/// References that the shared configuration could satisfy are not checked.
 #[must_use]
 pub fn load_local(path: &Path, files: &dyn Files) -> Loaded {
     let mut diagnostics = Diagnostics::default();
@@ -157,10 +158,10 @@ pub fn load_local(path: &Path, files: &dyn Files) -> Loaded {
 }
 
 impl Config {
-    /// Reads a configuration out of one text, which can include nothing.
+    /// Parses a configuration from a string. `include` is not available.
     ///
     /// # Errors
-    /// All errors and warnings if there is at least one error.
+    /// Returns all errors and warnings if there is at least one error.
     pub fn from_text(text: &str) -> Result<Self, Vec<Diagnostic>> {
         let files = source::MemoryFiles::default().with("config", text);
         let loaded = load(Path::new("config"), &files);

@@ -1,4 +1,4 @@
-//! The questions that the rest of the node asks.
+//! Lookup methods of `Config`, through which the rest of the node gets its effective settings.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,11 +20,11 @@ use crate::settings::{
 };
 use crate::syntax::network::domain_to_ascii;
 
-/// The source of users who have none of their own.
+/// The source of authenticated users that have no `source` directive.
 pub(crate) const AUTH_SOURCE: &str = "{auth}";
-/// The name that every host has for itself (RFC 6761 6.3).
+/// The name by which every host refers to itself (RFC 6761 6.3).
 const LOCALHOST: &str = "localhost";
-/// The source of files that are picked up.
+/// The source of files in the pickup directory.
 pub(crate) const PICKUP_SOURCE: &str = "{pickup}";
 
 impl Config {
@@ -34,7 +34,7 @@ impl Config {
         self.reply_patterns.get(settings.smtp_pattern_list.as_ref()?)
     }
 
-    /// The virtual MTA or pool that the `<pattern-list>` of clients with these settings chooses.
+    /// The virtual MTA or pool that the source's `<pattern-list>` selects for a message.
     #[must_use]
     pub fn selected_by(&self, source: &SourceSettings, letter: &Letter<'_>) -> Option<&str> {
         self.pattern_lists.choose(source.pattern_list.as_ref()?, letter)
@@ -56,8 +56,8 @@ impl Config {
         self.rewrite_lists.get(name).map(Arc::as_ref)
     }
 
-    /// The whole of a domain without a dot: with `domain-suffix` behind it. None for names that are
-    /// whole, and for those of this host.
+    /// Qualifies a domain that has no dot by appending `domain-suffix`. Returns `None` if the
+    /// domain is already qualified or is a name of this host.
     #[must_use]
     pub fn whole_domain(&self, domain: &str) -> Option<String> {
         if domain.is_empty() || domain.contains(['.', '[']) {
@@ -69,20 +69,20 @@ impl Config {
         (!is_own).then(|| format!("{domain}.{suffix}"))
     }
 
-    /// Is mail for some addresses forwarded to others (`alias`)?
+    /// Whether any `alias` is configured.
     #[must_use]
     pub fn forwards(&self) -> bool {
         !self.server.aliases.is_empty()
     }
 
-    /// Who gets the mail for an address, if those are others.
+    /// The alias targets of an address; empty if it has no alias.
     #[must_use]
     pub fn forwarded(&self, local: &str, domain: &str) -> &[String] {
         let of = |local: &str| self.server.aliases.get(&format!("{local}@{domain}").to_lowercase());
         of(&unquoted(local)).or_else(|| of("*")).map_or(&[], Vec::as_slice)
     }
 
-    /// The first suppression list of clients with these settings that has this address.
+    /// The name of the first of the source's suppression lists that contains this address.
     #[must_use]
     pub fn suppressed_by<'s>(
         &self,
@@ -106,14 +106,14 @@ impl Config {
         (!lines.is_empty()).then_some(lines)
     }
 
-    /// Does any virtual MTA warm others up?
+    /// Whether any virtual MTA has a cold virtual MTA to warm up.
     #[must_use]
     pub const fn warms_up(&self) -> bool {
         self.rules.warms_up
     }
 
-    /// The cold virtual MTAs that the first messages of each day go by instead of this queue, and how
-    /// many on each day since their first.
+    /// The cold virtual MTAs that take over this queue's first messages of each day, and their
+    /// quota for each day of the warm-up.
     #[must_use]
     pub fn warm_up_by(&self, queue: &QueueName) -> Option<(&[String], Arc<[u64]>)> {
         let cold = &self.vmtas.get(&queue.vmta).filter(|vmta| !vmta.cold.is_empty())?.cold;
@@ -121,7 +121,7 @@ impl Config {
         (!schedule.is_empty()).then_some((cold, schedule))
     }
 
-    /// The virtual MTAs that warm this one up, by name.
+    /// The sorted names of the virtual MTAs that warm up the virtual MTA `cold`.
     #[must_use]
     pub fn warmer_than(&self, cold: &str) -> Vec<&String> {
         if !self.warms_up() {
@@ -133,48 +133,50 @@ impl Config {
         names
     }
 
-    /// Settings of messages out of files that are picked up. They come from no network.
+    /// The source settings for pickup files. No network section applies to them.
     #[must_use]
     pub fn pickup_source(&self) -> SourceSettings {
         let (name, view) = self.rules.sources.view(None, &[PICKUP_SOURCE]);
         source_settings(name, &view)
     }
 
-    /// Settings of clients of the dummy service, of which no `<source>` tells.
+    /// The source settings for clients of the dummy SMTP service. No `<source>` section applies to
+    /// them.
     #[must_use]
     pub fn dummy_source(&self) -> SourceSettings {
         let (_, view) = self.rules.sources.view(None, &[]);
         source_settings("dummy-smtp".to_owned(), &view)
     }
 
-    /// Settings of messages that a client submits over HTTP: those of the named source come before
-    /// those of the client's networks.
+    /// The source settings for a client that submits over HTTP. The named API source takes
+    /// precedence over the sections of the client's networks.
     #[must_use]
     pub fn api_source(&self, client: IpAddr) -> Arc<SourceSettings> {
         self.source(client, Some(API_SOURCE), None)
     }
 
-    /// The TLS of every listener for mail.
+    /// The TLS settings of every SMTP and HTTP submission listener.
     pub fn listener_tls(&self) -> impl Iterator<Item = &ServerTls> {
         let smtp = self.listeners.iter().filter_map(|listener| listener.tls.as_ref());
         smtp.chain(self.api.listeners.iter().map(|listener| &listener.tls))
     }
 
-    /// Queues (domain, virtual MTA) that between them show every `<domain>` section: for checks
-    /// of what the sections name.
+    /// Queues (domain, virtual MTA) that together cover every `<domain>` section. Used to validate
+    /// the files and other resources that the sections refer to.
     #[must_use]
     pub fn representative_queues(&self) -> Vec<(String, String)> {
         self.rules.domains.representatives()
     }
 
-    /// Fields of complaint reports that accounting files need, without `arf_`.
+    /// The FBL (ARF) report fields that accounting files need, without the `arf_` prefix.
     #[must_use]
     pub fn accounting_report_fields(&self) -> &[String] {
         &self.rules.report_fields
     }
 
-    /// Settings for a client: merged networks from `0/0` to the most specific, then the named
-    /// source if any (`listener_source`, or the user's, `{auth}` for a user without one).
+    /// The source settings for a client. Matching networks are merged from `0/0` to the most
+    /// specific, and then overridden by any named source: `listener_source`, or the user's source
+    /// (`{auth}` if the user has none).
     #[must_use]
     pub fn source(
         &self,
@@ -187,7 +189,8 @@ impl Config {
         self.rules.sources.settings(client, &names, source_settings)
     }
 
-    /// Settings of the queue `domain/vmta` (the virtual MTA's own level, its pool's, the global).
+    /// The settings of the queue `domain/vmta`, merged from the virtual MTA's `<domain>` sections,
+    /// its pool's, and the global ones.
     #[must_use]
     pub fn queue(&self, domain: &str, vmta: &str) -> Arc<DomainSettings> {
         if sends_nothing(domain) {
@@ -200,8 +203,8 @@ impl Config {
         self.rules.domains.settings(domain, vmta, domain_settings)
     }
 
-    /// The directive that sets a limit of a queue while that is in back-off mode, by the one that does
-    /// so in normal mode.
+    /// Given the directive of a normal-mode limit, returns the directive that applies to the queue
+    /// in back-off mode.
     #[must_use]
     pub fn limit_in_backoff<'n>(&self, queue: &QueueName, usual: &'n str) -> &'n str {
         limit_in_backoff(&self.rules.domains.view(&queue.domain, &queue.vmta), usual)
@@ -218,13 +221,15 @@ impl Config {
         target.map_or(own, |t| domain_to_ascii(&t).unwrap_or_else(|| t.to_lowercase()))
     }
 
-    /// May anyone relay to this recipient (`relay-domain`, `relay-address`, local names)?
+    /// Whether any client may send to this recipient (`relay-domain`, `relay-address`, or a name of
+    /// this host).
     #[must_use]
     pub fn relay_allowed(&self, local: &str, domain: &str) -> bool {
         self.rules.relay.hold(local, domain)
     }
 
-    /// The envelope sender that a virtual MTA gives to mail of this one, if that is another.
+    /// The envelope sender after the virtual MTA's `rewrite-list` is applied; `None` if it is
+    /// unchanged.
     #[must_use]
     pub fn sender_by(&self, vmta: &str, sender: &str) -> Option<String> {
         self.rewriting_by(vmta)?.sender(sender)
@@ -236,13 +241,14 @@ impl Config {
         self.rules.categories.category(text)
     }
 
-    /// What rows of deliveries have for a bounce category: `success` where patterns name it.
+    /// The bounce category for delivery records: `success` if the patterns define it, otherwise
+    /// empty.
     #[must_use]
     pub fn delivery_category(&self) -> &'static str {
         self.rules.categories.of_deliveries()
     }
 
-    /// The keys that sign mail of `domain` sent by a virtual MTA, the one that counts first.
+    /// The keys that can sign mail of `domain` sent by a virtual MTA, in order of precedence.
     #[must_use]
     pub fn signing_keys(&self, domain: &str, vmta: &str) -> Vec<SigningKey> {
         let author = self.server.tls_report.as_ref().map(|report| report.author.as_str());
@@ -263,7 +269,7 @@ impl Config {
         self.rules.headers.get(&kind).map_or(&[], Vec::as_slice)
     }
 
-    /// Does any accounting file want records of this type?
+    /// Whether any accounting file records this type.
     #[must_use]
     pub fn wants_records(&self, kind: RecordType) -> bool {
         self.acct_files.iter().any(|file| file.records.iter().any(|columns| columns.kind == kind))

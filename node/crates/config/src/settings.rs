@@ -1,7 +1,7 @@
-//! Effective settings: checked, typed and immutable. A reload makes a new [`Config`].
+//! The effective settings: validated, typed and immutable. A reload creates a new [`Config`].
 //!
-//! Names follow the directives; units are in the types. What a directive means is said once, in
-//! the table of directives, and not repeated here.
+//! Field names follow the directives, and units are in the types. The meaning of each directive is
+//! documented in the directive table and not repeated here.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -28,14 +28,14 @@ use crate::syntax::position::Position;
 use crate::syntax::url::WebUrl;
 use crate::syntax::{host_port, network};
 
-/// A checked configuration.
+/// A validated configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Settings of the server as a whole.
     pub server: Server,
-    /// Where SMTP is accepted, in file order.
+    /// The SMTP listeners, in file order.
     pub listeners: Vec<SmtpListener>,
-    /// `<transmissions-api>`: where and from whom mail is accepted over HTTP.
+    /// `<transmissions-api>`: the listeners and keys for mail submission over HTTP.
     pub api: Api,
     /// `<smtp-user>` by name.
     pub users: HashMap<String, SmtpUser>,
@@ -61,71 +61,72 @@ pub struct Config {
     pub acct_files: Vec<AcctFile>,
     /// `<bounce-processor>` and `<feedback-loop-processor>`.
     pub processors: Processors,
-    /// `domain-key`: which key signs mail of which domain.
+    /// `domain-key`: the DKIM keys and the domains that they sign for.
     pub domain_keys: DomainKeys,
-    /// The private keys of `domain_keys`. Configuration is read without them; who looks at the
-    /// files that it names puts them here.
+    /// The private keys of `domain_keys`. Parsing leaves this empty; the code that loads the
+    /// referenced files fills it in.
     pub signing_keys: SigningKeys,
-    /// The files that directives name, for checks that they exist.
+    /// The files that directives name, so that the caller can check that they exist.
     pub file_positions: Vec<FileReference>,
-    /// The cipher lists that directives give, for checks that they select something.
+    /// The cipher lists that directives give, so that the caller can check that each selects a
+    /// cipher.
     pub cipher_positions: Vec<CipherReference>,
-    /// A node's own part of a cluster's configuration, read alone: who may send what is said in the
-    /// other part, so nothing can be accepted yet.
+    /// True if this is only a node's own part of a cluster configuration. Relay permissions are in
+    /// the shared part, so the node cannot accept mail yet.
     pub is_part: bool,
-    /// What the questions in `lookup.rs` are answered from.
+    /// The tables behind the lookup methods.
     pub(crate) rules: Rules,
 }
 
-/// `precached-…`: domains whose records are kept in the cache of the resolver.
+/// `precached-…`: domains whose records are kept in the resolver's cache.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Precached {
-    /// In the form in which they are looked up.
+    /// The domains, in lower-case ASCII form.
     pub domains: Vec<String>,
     pub refresh_interval: Duration,
 }
 
-/// A file that a directive names. Configuration is checked without looking at it.
+/// A file that a directive names. Validating the configuration does not read it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileReference {
-    /// As configured.
+    /// The path as configured.
     pub path: PathBuf,
-    /// Where it is named.
+    /// The position of the path in the configuration.
     pub position: Position,
-    /// The directive that names it.
+    /// The directive that names the file.
     pub directive: &'static str,
 }
 
-/// A cipher list that a directive gives. What it selects is not the configuration's to know.
+/// A cipher list that a directive gives. Which ciphers it selects is determined by the TLS code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CipherReference {
-    /// As configured.
+    /// The list as configured.
     pub list: String,
-    /// Where it is given.
+    /// The position of the list in the configuration.
     pub position: Position,
-    /// The directive that gives it.
+    /// The directive that gives the list.
     pub directive: &'static str,
 }
 
-/// Who sends TLS reports.
+/// The sender details of TLS reports (TLS-RPT).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsReporting {
-    /// By name.
+    /// The name of the reporting organization.
     pub organization: String,
-    /// Whom to ask.
+    /// The contact address for questions about a report.
     pub contact: String,
-    /// `From:`.
+    /// The `From` address.
     pub author: String,
-    /// Envelope sender; none for the empty one.
+    /// The envelope sender; `None` for the null sender.
     pub sender: Option<String>,
 }
 
-/// `pickup` and what belongs to it.
+/// `pickup` and its related directives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pickup {
-    /// Messages are taken out of the files here.
+    /// The directory from which message files are imported.
     pub directory: PathBuf,
-    /// Files go here that hold none.
+    /// The directory to which invalid files are moved.
     pub bad_directory: PathBuf,
     /// `pickup-remove-dot`.
     pub remove_dot: bool,
@@ -138,12 +139,12 @@ pub struct Server {
     pub host_name: String,
     /// All `host-name` values: local domains.
     pub local_names: Vec<String>,
-    /// `domain-suffix`, else what stands behind the first dot of `host_name`.
+    /// `domain-suffix`, or else the part of `host_name` after the first dot.
     pub domain_suffix: Option<String>,
     /// `postmaster`.
     pub postmaster: Vec<String>,
-    /// `alias`: whole addresses, by others in lower case whose mail they get; `*@DOMAIN` stands for
-    /// all others of a domain.
+    /// `alias`: the complete target addresses, keyed by the aliased address in lower case. The key
+    /// `*@DOMAIN` covers all other addresses of a domain.
     pub aliases: HashMap<String, Vec<String>>,
     /// `relay-debug`.
     pub relay_debug: bool,
@@ -151,22 +152,22 @@ pub struct Server {
     pub invalid_vmta_fallback: Option<String>,
     /// `name-server`; empty means the system's resolver configuration.
     pub name_servers: Vec<SocketAddr>,
-    /// `edns-udp-length`; none leaves the size of answers to the resolver.
+    /// `edns-udp-length`; `None` leaves the response size to the resolver.
     pub edns_udp_bytes: Option<u16>,
-    /// `dnssec-trust-anchors` (Convoy's own): a file of DNSKEY records. None means the keys of the
-    /// root zone that are built in.
+    /// `dnssec-trust-anchors` (Convoy extension): a file of DNSKEY records. `None` means the
+    /// built-in root zone keys.
     pub dnssec_trust_anchors: Option<PathBuf>,
     /// `spool` or the first `<spool DIR>`: directory of the store.
     pub spool: PathBuf,
-    /// `min-free-space` of the spool, in bytes; below it `452` is answered.
+    /// `min-free-space` of the spool, in bytes. Below it, clients get a `452` reply.
     pub min_free_space_bytes: u64,
-    /// `spool-max-recipients`; none sets no limit.
+    /// `spool-max-recipients`; `None` means no limit.
     pub max_stored_recipients: Option<u64>,
     /// `mailmerge-expands-undefined-variables`.
     pub mailmerge_expands_undefined: bool,
     /// `pickup`.
     pub pickup: Option<Pickup>,
-    /// `log-file`; none logs to standard error.
+    /// `log-file`; `None` logs to standard error.
     pub log_file: Option<PathBuf>,
     /// `log-rotate`: files kept.
     pub log_rotate: u32,
@@ -178,12 +179,12 @@ pub struct Server {
     pub total_max_smtp_in: u32,
     /// `total-max-smtp-out`.
     pub total_max_smtp_out: u32,
-    /// `total-max-file`; none is unlimited.
+    /// `total-max-file`; `None` means unlimited.
     pub total_max_file: Option<u32>,
     /// `max-memory-usage-percent`.
     pub max_memory_percent: u32,
-    /// Source addresses of the default virtual MTA: `smtp-source-host` at global level, or those of
-    /// proxies.
+    /// The source addresses of the default virtual MTA: the top-level `smtp-source-host`, or the
+    /// addresses of proxies.
     pub source_hosts: Vec<SourceHost>,
     /// `track-time-first-attempt`.
     pub track_time_first_attempt: bool,
@@ -191,75 +192,80 @@ pub struct Server {
     pub dsn_from: Option<String>,
     /// `dsn-failed-…`.
     pub failure_notice: FailureNotice,
-    /// `admin-socket` (Convoy's own): Unix socket of `mtactl`.
+    /// `admin-socket` (Convoy extension): the Unix socket for `mtactl`.
     pub admin_socket: PathBuf,
-    /// `cluster-listener` (Convoy's own): where other nodes and operators elsewhere are heard.
+    /// `cluster-listener` (Convoy extension): the listen address for other nodes and remote
+    /// `mtactl`.
     pub cluster_listener: Option<SocketAddr>,
-    /// `cluster-address` (Convoy's own): how other nodes reach it, see [`Server::reached_at`].
+    /// `cluster-address` (Convoy extension): the address advertised to other nodes, see
+    /// [`Server::reached_at`].
     pub cluster_address: Option<String>,
-    /// `cluster-zone` (Convoy's own), in lower case.
+    /// `cluster-zone` (Convoy extension), in lower case.
     pub cluster_zone: Option<String>,
-    /// `health-listener` (Convoy's own): where probes and metrics are answered over HTTP.
+    /// `health-listener` (Convoy extension): the HTTP address for health probes and metrics.
     pub health_listener: Option<SocketAddr>,
-    /// `queue-partitions` (Convoy's own): Raft groups that hold messages; fixed at first start.
+    /// `queue-partitions` (Convoy extension): the number of Raft groups that hold messages, fixed
+    /// at the first start.
     pub partitions: u32,
-    /// `max-bytes-in-flight` (Convoy's own): message bytes received and not committed yet, over
-    /// all connections; beyond it `452` is answered.
+    /// `max-bytes-in-flight` (Convoy extension): the limit on message bytes received but not yet
+    /// committed, over all connections. Above it, clients get a `452` reply.
     pub max_bytes_in_flight: u64,
-    /// `max-bytes-in-delivery` (Convoy's own): bytes of long messages that are in memory to be sent.
+    /// `max-bytes-in-delivery` (Convoy extension): the limit on bytes of large messages held in
+    /// memory for delivery.
     pub max_bytes_in_delivery: u64,
-    /// `tls-broken-host-memory` (Convoy's own): how long a host whose handshake failed is not
-    /// offered STARTTLS again under opportunistic TLS.
+    /// `tls-broken-host-memory` (Convoy extension): how long opportunistic TLS skips STARTTLS with
+    /// a host whose handshake failed.
     pub tls_broken_host_memory: Duration,
-    /// `https-ca-file` (Convoy's own): authorities of web servers; none means the system's.
+    /// `https-ca-file` (Convoy extension): CA certificates for verifying web servers; `None` means
+    /// the system's.
     pub https_ca_file: Option<PathBuf>,
-    /// `mta-sts-port` (Convoy's own).
+    /// `mta-sts-port` (Convoy extension).
     pub mta_sts_port: u16,
-    /// `tls-report` (Convoy's own) and what belongs to it; none reports nothing.
+    /// `tls-report` (Convoy extension) and its related directives; `None` disables reporting.
     pub tls_report: Option<TlsReporting>,
     /// `http-…`.
     pub web: WebMonitor,
-    /// `dummy-smtp-…`; none while its port is 0.
+    /// `dummy-smtp-…`; `None` if its port is 0.
     pub dummy_smtp: Option<DummySmtp>,
 }
 
-/// Notices of failure in the operator's words. Names in `${}` are replaced.
+/// The operator's templates for failure DSNs. `${}` variables are expanded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FailureNotice {
     pub from: Option<String>,
     pub subject: Option<String>,
     /// `dsn-failed-body-template-from`.
     pub body_file: Option<PathBuf>,
-    /// Its text. Configuration is read without it; who looks at the files that it names puts it
-    /// here.
+    /// The content of `body_file`. Parsing leaves this empty; the code that loads the referenced
+    /// files fills it in.
     pub body: Option<Arc<str>>,
 }
 
-/// A service that speaks SMTP and throws all mail away.
+/// The settings of the dummy service, an SMTP sink that discards all mail.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DummySmtp {
-    /// Where it listens.
+    /// The listen address.
     pub address: SocketAddr,
-    /// Clients wait for a place instead of being refused.
+    /// Whether clients wait for a connection slot instead of being refused.
     pub awaits_slot: bool,
     pub has_chunking: bool,
     pub has_pipelining: bool,
     pub has_mailmerge: bool,
     pub has_verp: bool,
-    /// Before each answer.
+    /// The delay before each reply.
     pub latency: Duration,
-    /// What it takes is counted as received.
+    /// Whether accepted mail is counted in the statistics of received mail.
     pub updates_stats: bool,
-    /// `dummy-smtp-blacklist-bounce-percent`: what share of messages is refused.
+    /// `dummy-smtp-blacklist-bounce-percent`: the percentage of messages that are rejected.
     pub refused_percent: u32,
-    /// `dummy-smtp-blacklist`: replies for that. None for those that are built in.
+    /// `dummy-smtp-blacklist`: the file of rejection replies. `None` means the built-in replies.
     pub replies_file: Option<PathBuf>,
     /// `dummy-smtp-log-blacklist`.
     pub logs_refusals: bool,
 }
 
 impl Server {
-    /// `HOST:PORT` under which other nodes reach the cluster listener, if there is one.
+    /// The `HOST:PORT` at which other nodes reach the cluster listener, if there is one.
     #[must_use]
     pub fn reached_at(&self) -> Option<String> {
         let listener = self.cluster_listener?;
@@ -275,23 +281,25 @@ pub struct SmtpListener {
     pub address: SocketAddr,
     /// `source=NAME` or `source NAME`.
     pub source: Option<String>,
-    /// `await-slot`, else `smtp-await-slot`: clients for whom there is no place wait for one.
+    /// `await-slot`, or else `smtp-await-slot`: whether clients wait when no connection slot is
+    /// free.
     pub awaits_slot: bool,
     /// `tls=yes` or `immediate-tls yes`.
     pub immediate_tls: bool,
-    /// TLS of this listener: its own directives over the global ones. None without a certificate.
+    /// The listener's TLS settings, in which its own directives override the global ones. `None` if
+    /// it has no certificate.
     pub tls: Option<ServerTls>,
-    /// `proxy-protocol`: connections come from these proxies only, and each begins with a header
-    /// that names the client. None where clients connect themselves.
+    /// `proxy-protocol`: only these proxies may connect, and each connection begins with a PROXY
+    /// header that identifies the client. `None` if clients connect directly.
     pub proxies: Option<TrustedProxies>,
 }
 
-/// `proxy-trusted-source`: networks of proxies that are believed when they name a client.
+/// `proxy-trusted-source`: the networks of proxies that are trusted to report the client's address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TrustedProxies(pub(crate) Vec<IpNet>);
 
 impl TrustedProxies {
-    /// Is this the address of one?
+    /// Whether `address` belongs to a trusted proxy.
     #[must_use]
     pub fn hold(&self, address: IpAddr) -> bool {
         self.0.iter().any(|network| network::holds(network, address))
@@ -303,33 +311,35 @@ impl TrustedProxies {
 pub struct ServerTls {
     /// `smtp-server-tls-certificate` or `tls-certificate`: the first one.
     pub certificate: CertificateFile,
-    /// The others, chosen by the name that a client asks for.
+    /// The other certificates, selected by the client's SNI name.
     pub further_certificates: Vec<CertificateFile>,
-    /// `smtp-server-tls-key` or `tls-key`: keys of certificates whose files hold none.
+    /// `smtp-server-tls-key` or `tls-key`: the keys for certificate files that contain no key.
     pub key_files: Vec<CertificateFile>,
-    /// `smtp-server-tls-ca-file` or `tls-ca-file`: verify client certificates against these.
+    /// `smtp-server-tls-ca-file` or `tls-ca-file`: the CA certificates for verifying client
+    /// certificates.
     pub ca_file: Option<PathBuf>,
-    /// `smtp-server-tls-crl-file` or `tls-crl-file` (Convoy's own): certificates revoked.
+    /// `smtp-server-tls-crl-file` or `tls-crl-file` (Convoy extension): certificate revocation
+    /// lists.
     pub crl_file: Option<PathBuf>,
-    /// `smtp-server-tls-require-client-certificate` or `tls-require-client-certificate` (Convoy's
-    /// own): no handshake without a client certificate that verifies.
+    /// `smtp-server-tls-require-client-certificate` or `tls-require-client-certificate` (Convoy
+    /// extension): the handshake fails without a valid client certificate.
     pub require_client_certificate: bool,
     /// Which versions may be negotiated.
     pub versions: TlsVersions,
     /// OpenSSL cipher string for TLS 1.2.
     pub ciphers: String,
-    /// OpenSSL names of TLS 1.3 suites, colon separated; none means all.
+    /// OpenSSL names of TLS 1.3 cipher suites, separated by colons; `None` means all.
     pub ciphersuites: Option<String>,
-    /// `smtp-server-tls-groups` or `tls-groups`: key exchange groups, best first.
+    /// `smtp-server-tls-groups` or `tls-groups`: key exchange groups, in order of preference.
     pub groups: Vec<KeyGroup>,
 }
 
 /// A PEM file with certificate chain and private key, and the key's password.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct CertificateFile {
-    /// The file.
+    /// The path of the PEM file.
     pub path: PathBuf,
-    /// Decrypts the private key.
+    /// The password that decrypts the private key.
     pub password: Option<String>,
 }
 
@@ -340,7 +350,7 @@ impl std::fmt::Debug for CertificateFile {
     }
 }
 
-/// The versions of TLS that Convoy speaks.
+/// Which of the supported TLS versions are enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TlsVersions {
     /// TLS 1.2.
@@ -354,18 +364,18 @@ pub struct TlsVersions {
 pub struct SmtpUser {
     /// Name as configured.
     pub name: String,
-    /// How it proves itself.
+    /// How the user authenticates.
     pub method: UserMethod,
     /// `source NAME`.
     pub source: Option<String>,
 }
 
-/// `authentication-method` with what it needs.
+/// `authentication-method` and its credential.
 #[derive(Clone, PartialEq, Eq)]
 pub enum UserMethod {
     /// `password`.
     Password(String),
-    /// `certificate`: the client must present exactly this one.
+    /// `certificate`: the client must present exactly the certificate in this file.
     Certificate(PathBuf),
 }
 
@@ -379,41 +389,43 @@ impl std::fmt::Debug for UserMethod {
     }
 }
 
-/// An outbound address and the name that goes with it in EHLO.
+/// A source address for outbound connections, and its EHLO name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceHost {
-    /// What receivers see: an address of a node, or of a proxy.
+    /// The address that receivers see: that of a node or of a proxy.
     pub address: IpAddr,
-    /// EHLO name; none means the virtual MTA's or the server's host name.
+    /// The EHLO name; `None` means the virtual MTA's or the server's host name.
     pub host_name: Option<String>,
-    /// The proxy that connects from the address; none where a node does.
+    /// The proxy that connects from the address; `None` if a node connects directly.
     pub way: Option<ByProxy>,
 }
 
 impl SourceHost {
-    /// The addresses of nodes that it has.
+    /// The node addresses that this source uses: its own address, or the local addresses for
+    /// reaching its proxy.
     #[must_use]
     pub fn of_nodes(&self) -> &[IpAddr] {
         self.way.as_ref().map_or(std::slice::from_ref(&self.address), |way| &way.local)
     }
 }
 
-/// How a proxy is asked for a connection.
+/// How to open a connection through a proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ByProxy {
-    /// Where it listens.
+    /// The address on which the proxy listens.
     pub server: ProxyServer,
     /// `protocol-version`, `proxy-protocol`.
     pub version: ProxyVersion,
-    /// The port from which it is to connect; 0 for any.
+    /// The source port that the proxy should connect from; 0 for any.
     pub port: u16,
-    /// Place in `use-proxy`: one further behind is used when those before it are down.
+    /// The proxy's index in `use-proxy`. A later proxy is used only when the earlier ones are down.
     pub place: usize,
-    /// Addresses from which the proxy is connected to, by a node that has one of them.
+    /// The local addresses for connecting to the proxy. A node that has one of them makes the
+    /// connection.
     pub local: Arc<[IpAddr]>,
 }
 
-/// Where a proxy listens.
+/// The address on which a proxy listens.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ProxyServer {
     Address(SocketAddr),
@@ -443,7 +455,7 @@ pub enum ProxyVersion {
 pub struct VirtualMta {
     /// Name as configured.
     pub name: String,
-    /// Its addresses, used in turn: `smtp-source-host`, or those of its proxies.
+    /// The source addresses, used round-robin: from `smtp-source-host`, or those of its proxies.
     pub source_hosts: Vec<SourceHost>,
     /// `host-name`.
     pub host_name: Option<String>,
@@ -456,10 +468,11 @@ pub struct VirtualMta {
     pub max_smtp_data_volume_rate: Option<Rate>,
     /// `rewrite-list`: its own, else that of its pool.
     pub rewrite_list: Option<String>,
-    /// Virtual MTAs that it warms up: `cold-virtual-mta`, its own, else those of its pool, and those
-    /// of `auto-cold-virtual-mta`.
+    /// The cold virtual MTAs that this one warms up: its own `cold-virtual-mta` entries (or else
+    /// its pool's), plus the one from `auto-cold-virtual-mta`.
     pub cold: Vec<String>,
-    /// `include-headers-from`: whole header lines, those of the server and of its pools included.
+    /// `include-headers-from`: complete header lines, including those from the top level and its
+    /// pools.
     pub included_headers: Arc<str>,
 }
 
@@ -468,21 +481,21 @@ pub struct VirtualMta {
 pub struct VirtualMtaPool {
     /// Name as configured.
     pub name: String,
-    /// Members in file order, used in turn; a repeated member has that weight.
+    /// The members in file order, used round-robin. Repeating a member increases its weight.
     pub members: Vec<String>,
 }
 
-/// `<source-group>`: inbound connections of several sources together, at each node.
+/// `<source-group>`: limits on the combined inbound connections of several sources, per node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SourceGroup {
-    /// None is unlimited.
+    /// The maximum number of connections; `None` means unlimited.
     pub max_smtp_in: Option<u32>,
-    /// Out of `total-max-smtp-in`; no others get them.
+    /// The number of `total-max-smtp-in` connections that are reserved for this group.
     pub reserved_smtp_in: u32,
 }
 
-/// The value of `default-virtual-mta` that is no name: the virtual MTA that sends from the address on
-/// which a message came in.
+/// The keyword for `default-virtual-mta` that selects the virtual MTA whose source address the
+/// message was received on.
 pub const BY_SOURCE_IP: &str = "by-smtp-source-ip";
 
 /// Effective `<source>` settings of one client.
@@ -515,7 +528,7 @@ pub struct SourceSettings {
     pub process_x_job: bool,
     pub retain_x_job: bool,
     pub jobid_header: Option<String>,
-    /// `{auth}` stands for the user.
+    /// `jobid-prefix`, in which `{auth}` stands for the authenticated user.
     pub jobid_prefix: Option<String>,
     pub process_x_envid: bool,
     pub process_x_schedule: bool,
@@ -537,12 +550,12 @@ pub struct SourceSettings {
     /// `add-x-virtual-mta-header`.
     pub names_vmta: bool,
     pub verp_default: bool,
-    /// An address with its domain.
+    /// `bcc`: a complete address.
     pub bcc: Option<String>,
-    /// None is unlimited.
+    /// `None` means unlimited.
     pub max_message_size_bytes: Option<u64>,
     pub max_message_hops: u32,
-    /// None is unlimited.
+    /// `None` means unlimited.
     pub max_rcpt_per_message: Option<u32>,
     pub too_many_rcpts_fails_message: bool,
     pub allow_chunking: bool,
@@ -561,31 +574,32 @@ pub struct SourceSettings {
 }
 
 impl SourceSettings {
-    /// What mail of these clients may take of `max-bytes-in-flight`. The last quarter is for those who
-    /// may send to anybody, so that strangers cannot shut them out.
+    /// The part of `max-bytes-in-flight` that these clients may use. The last quarter is reserved
+    /// for clients that may relay, so that untrusted clients cannot lock them out.
     #[must_use]
     pub const fn share_of(&self, max_bytes_in_flight: u64) -> u64 {
         if self.always_allow_relaying { max_bytes_in_flight } else { max_bytes_in_flight / 4 * 3 }
     }
 }
 
-/// Who is looked at before mail is taken. What is none costs nothing.
+/// The checks that run before inbound mail is accepted. A check that is `None` is disabled and
+/// costs nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InboundChecks {
-    /// `check-spf-inbound`, or `check-mfrom-inbound`, which refuses nobody.
+    /// `check-spf-inbound`, or `check-mfrom-inbound`, which never rejects mail.
     pub spf: Option<DnsCheck>,
     /// `check-spf-inbound-max-void-lookups`.
     pub spf_max_voids: u32,
     /// `check-iprev-inbound`.
     pub iprev: Option<DnsCheck>,
-    /// `check-dkim-inbound`, which refuses nobody.
+    /// `check-dkim-inbound`, which never rejects mail.
     pub dkim: Option<DnsCheck>,
 }
 
-/// What follows from a check.
+/// The options of one inbound check: tracing, and which results cause a rejection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DnsCheck {
-    /// What was asked of the DNS is told in the log and the header.
+    /// Whether the check's DNS queries are recorded in the log and in a header.
     pub traces: bool,
     /// `reject-…-check-fail`.
     pub rejects_fail: bool,
@@ -596,13 +610,13 @@ pub struct DnsCheck {
 }
 
 impl InboundChecks {
-    /// Is anybody looked at when a message begins?
+    /// Whether SPF or reverse DNS is checked at the start of a message (MAIL).
     #[must_use]
     pub const fn of_senders(&self) -> bool {
         self.spf.is_some() || self.iprev.is_some()
     }
 
-    /// Is anything looked at?
+    /// Whether any check is enabled.
     #[must_use]
     pub const fn any(&self) -> bool {
         self.of_senders() || self.dkim.is_some()
@@ -613,9 +627,9 @@ impl InboundChecks {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddDate {
     No,
-    /// When it is missing.
+    /// Add the header if it is missing.
     Yes,
-    /// Replace the one that is there.
+    /// Add the header, replacing any existing one.
     Override,
 }
 
@@ -624,7 +638,7 @@ pub enum AddDate {
 pub enum DsnReturn {
     Headers,
     Full,
-    /// Convoy decides: headers.
+    /// Convoy's default, which is to return the headers.
     System,
 }
 
@@ -635,19 +649,19 @@ pub struct Rate {
     pub period: Duration,
 }
 
-/// Limits for each local address of networks.
+/// Limits by network, which apply to each address in the network separately.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PerSource<T>(pub(crate) Vec<(IpNet, Option<T>)>);
 
 impl<T: Copy> PerSource<T> {
-    /// The limit of a local address: the most specific network counts. None is unlimited.
+    /// The limit for an address, from the most specific matching network. `None` means unlimited.
     #[must_use]
     pub fn of(&self, source: IpAddr) -> Option<T> {
         let fitting = self.0.iter().filter(|(network, _)| network::holds(network, source));
         fitting.max_by_key(|(network, _)| network.prefix_len()).and_then(|(_, limit)| *limit)
     }
 
-    /// True when no network is named.
+    /// Whether no network is configured.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -659,7 +673,7 @@ impl<T: Copy> PerSource<T> {
     }
 }
 
-/// Which queue gets a connection where there are too few for all.
+/// The priority of a queue when there are not enough connections for all queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Priority {
     /// `queue-priority`, from 0 to 100: the highest comes first.
@@ -667,20 +681,20 @@ pub struct Priority {
     pub interruption: Interruption,
 }
 
-/// What `queue-priority` is when nothing is said.
+/// The defaults of `queue-priority` and the interruption directives.
 impl Default for Priority {
     fn default() -> Self {
         Self { level: 50, interruption: Interruption::AfterMessage }
     }
 }
 
-/// When a connection ends for a queue of higher priority: `allow-priority-interruption` and
-/// `allow-priority-interruption-during-transfer`.
+/// When a connection is closed in favor of a queue with higher priority:
+/// `allow-priority-interruption` and `allow-priority-interruption-during-transfer`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Interruption {
     Never,
     AfterMessage,
-    /// In the middle of a message, too, as long as its end was not sent.
+    /// Also in the middle of a message, as long as the end of its data has not been sent.
     AtOnce,
 }
 
@@ -705,29 +719,29 @@ pub struct DomainSettings {
     /// `disable-mx-rollup`.
     pub disable_mx_rollup: bool,
     pub default_smtp_port: u16,
-    /// None is unlimited.
+    /// `None` means unlimited.
     pub max_smtp_out: Option<u32>,
-    /// None is unlimited.
+    /// `None` means unlimited.
     pub max_msg_per_connection: Option<u32>,
     pub max_rcpt_per_transaction: u32,
-    /// None is unlimited.
+    /// `None` means unlimited.
     pub max_errors_per_connection: Option<u32>,
     pub max_msg_rate: Option<Rate>,
     pub max_connect_rate: Option<Rate>,
-    /// In bytes.
+    /// The rate's events are bytes.
     pub max_data_volume_rate: Option<Rate>,
     pub priority: Priority,
-    /// And `max-smtp-out-per-source-ip`.
+    /// Also includes the legacy `max-smtp-out-per-source-ip`.
     pub source_ip_max_smtp_out: PerSource<u32>,
     pub source_ip_max_connect_rate: PerSource<Rate>,
     pub source_ip_max_msg_rate: PerSource<Rate>,
-    /// In bytes.
+    /// The rates' events are bytes.
     pub source_ip_max_data_volume_rate: PerSource<Rate>,
-    /// Least time between the beginnings of two connections.
+    /// The minimum interval between opening two connections.
     pub smtp_out_rampup_interval: Duration,
-    /// Hosts that are tried in one attempt. None is unlimited.
+    /// The maximum number of hosts to try in one attempt. `None` means unlimited.
     pub mx_connection_attempts: Option<u32>,
-    /// At least one; the last repeats.
+    /// The retry intervals. There is at least one, and the last one repeats.
     pub retry_after: Vec<Duration>,
     pub retry_recipients_after: Duration,
     pub retry_after_dns_error: Duration,
@@ -743,7 +757,7 @@ pub struct DomainSettings {
     pub connect_timeout: Duration,
     pub smtp_greeting_timeout: Duration,
     pub data_send_timeout: Duration,
-    /// Also how long a program may take that is given a message.
+    /// Also the time limit for the program of a pipe delivery.
     pub smtp_data_termination_timeout: Duration,
     pub smtp_multiple_line_response_timeout: Duration,
     pub connection_idle_timeout: Duration,
@@ -756,11 +770,11 @@ pub struct DomainSettings {
     /// `remove-header`.
     pub remove_headers: Vec<String>,
     pub bcc_upon_delivery: Option<String>,
-    /// None is never.
+    /// `None` means never.
     pub notify_of_delay_every: Option<Duration>,
-    /// `dsn-format plain-text`, for notices to senders in this domain.
+    /// `dsn-format plain-text`: whether senders in this domain get plain text DSNs.
     pub plain_notices: bool,
-    /// For senders in this domain.
+    /// Whether senders in this domain get DSNs.
     pub deliver_local_dsn: bool,
     pub replace_smtp_421_service_response: bool,
     /// `dkim-…` and `second-dkim-…`.
@@ -768,13 +782,14 @@ pub struct DomainSettings {
     pub disable_acct_records: Vec<RecordType>,
     /// `smtp-pattern-list`: a name in [`Config::reply_patterns`].
     pub smtp_pattern_list: Option<String>,
-    /// What takes the place of other settings in back-off mode.
+    /// The settings that replace their normal counterparts in back-off mode.
     pub backoff: Backoff,
     /// `reroute-to-virtual-mta`: a virtual MTA or a pool.
     pub reroute_to: Option<String>,
-    /// `max-cold-virtual-mta-msg`: how many on each day; the last repeats. Empty for none.
+    /// `max-cold-virtual-mta-msg`: the warm-up quota for each day; the last one repeats. Empty if
+    /// there is no quota.
     pub cold_schedule: Arc<[u64]>,
-    /// None is never.
+    /// `None` means never.
     pub reenable_source_ip_after: Option<Duration>,
     pub disabled_source_ip_notify: Vec<String>,
     pub log_disabled_ips: bool,
@@ -789,28 +804,28 @@ pub struct DomainSettings {
     pub events: RecordedEvents,
 }
 
-/// Which recent events of a queue are kept for who looks at it.
+/// Which of a queue's recent events are kept for monitoring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordedEvents {
-    /// `max-events-recorded`.
+    /// `max-events-recorded`: the maximum number of events.
     pub most: u32,
-    /// `track-recipient-events`: those of recipients have places of their own.
+    /// `track-recipient-events`: whether recipient events are kept in a separate list.
     pub tracks_recipients: bool,
 }
 
 /// Directives that begin with `backoff-`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Backoff {
-    /// None is unlimited.
+    /// `None` means unlimited.
     pub max_smtp_out: Option<u32>,
     pub max_msg_rate: Option<Rate>,
     pub max_connect_rate: Option<Rate>,
-    /// In bytes.
+    /// The rate's events are bytes.
     pub max_data_volume_rate: Option<Rate>,
-    /// At least one; the last repeats.
+    /// The retry intervals. There is at least one, and the last one repeats.
     pub retry_after: Vec<Duration>,
     pub notify: Vec<String>,
-    /// None is never.
+    /// `None` means never.
     pub to_normal_after: Option<Duration>,
     pub to_normal_after_delivery: bool,
     pub upon_all_sources_disabled: bool,
@@ -847,7 +862,7 @@ pub struct SignatureSettings {
     pub identity_fallback: Option<Identity>,
     pub add_body_limit: bool,
     pub add_timestamp: bool,
-    /// None is never.
+    /// `None` means never.
     pub expire_after: Option<Duration>,
     pub query_method: Option<String>,
 }
@@ -856,11 +871,11 @@ pub struct SignatureSettings {
 #[derive(Clone, Debug)]
 pub struct SigningKey {
     pub selector: String,
-    /// The domain that signs: the one that was asked for, or one above it.
+    /// The signing domain: the requested domain or one of its parents.
     pub domain: String,
     pub file: PathBuf,
     pub key: Arc<Key>,
-    /// It signs the TLS reports of this server.
+    /// Whether the key signs this server's TLS reports.
     pub signs_reports: bool,
 }
 
@@ -876,15 +891,15 @@ pub enum Sign {
 /// `dkim-identity`: on whose behalf mail is signed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Identity {
-    /// `sender-or-from`: whom the header names.
+    /// `sender-or-from`: the address in the `Sender` header, or else in `From`.
     Author,
-    /// `strict-from`: the address in `From`, with a key of its very domain.
+    /// `strict-from`: the address in `From`, signed only with a key of exactly that domain.
     StrictFrom,
-    /// An address, or a domain with nobody before the `@`.
+    /// A fixed address, or a domain with an empty local part.
     Fixed { local: String, domain: String },
 }
 
-/// `type` with what it needs.
+/// The delivery method (`type`) and its parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeliveryType {
     Smtp,
@@ -902,19 +917,19 @@ pub enum DeliveryType {
         /// `command`: program and arguments, `$` macros not yet expanded.
         command: Vec<String>,
     },
-    /// `http-delivery`: each message is posted there.
+    /// `http-delivery`: each message is posted to this endpoint.
     Http(Box<Endpoint>),
-    /// Nothing is sent, and the name of the queue says what becomes of its mail: see
-    /// [`super::aside::Aside`].
+    /// A pseudo-queue: nothing is sent, and the queue's name says what happens to its mail.
     Aside,
-    /// A type that lacks what it needs: nothing is sent, the mail waits until `bounce-after`.
+    /// A delivery type whose required directive is missing. Nothing is sent, and the mail waits
+    /// until `bounce-after`.
     Unavailable(String),
 }
 
 /// `file-format`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileFormat {
-    /// A new file per message, the message as it is.
+    /// A new file per message, containing the unchanged message.
     NewfilePlain,
     /// A new file per message with `x-sender:` and `x-receiver:` lines first.
     NewfilePickup,
@@ -922,18 +937,18 @@ pub enum FileFormat {
     AppendMbox,
 }
 
-/// `tls-fallback` (Convoy's own): when opportunistic encryption that failed ends in clear.
+/// `tls-fallback` (Convoy extension): when failed opportunistic TLS falls back to plaintext.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TlsFallback {
-    /// In the same attempt.
+    /// Fall back in the same attempt.
     AtOnce,
-    /// Once the queue has waited for its first back-off.
+    /// Fall back after the queue has waited for its first retry interval.
     AfterDelay,
-    /// Not at all: only what never offered encryption goes in clear.
+    /// Never fall back. Only servers that do not offer STARTTLS receive plaintext.
     Never,
 }
 
-/// TLS towards other servers.
+/// TLS settings for outbound connections.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ClientTls {
     /// `smtp-client-certificate`.
@@ -944,9 +959,9 @@ pub struct ClientTls {
     pub versions: TlsVersions,
     /// OpenSSL cipher string for TLS 1.2.
     pub ciphers: String,
-    /// OpenSSL names of TLS 1.3 suites; none means all.
+    /// OpenSSL names of TLS 1.3 cipher suites; `None` means all.
     pub ciphersuites: Option<String>,
-    /// `smtp-tls-groups`: key exchange groups, best first.
+    /// `smtp-tls-groups`: key exchange groups, in order of preference.
     pub groups: Vec<KeyGroup>,
 }
 
@@ -968,7 +983,7 @@ impl std::fmt::Debug for Credentials {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RouteHost {
     pub target: RouteTarget,
-    /// None means `default-smtp-port`.
+    /// `None` means `default-smtp-port`.
     pub port: Option<u16>,
 }
 
@@ -988,7 +1003,7 @@ pub enum RouteTarget {
 pub enum BounceUponNoMx {
     Never,
     Always,
-    /// Once the message has been queued for this long.
+    /// Bounce once the message has been queued for this long.
     After(Duration),
 }
 
@@ -1001,7 +1016,7 @@ pub struct AcctFile {
     pub move_to: Option<PathBuf>,
     pub move_interval: Duration,
     pub max_size_bytes: u64,
-    /// None keeps files for ever.
+    /// `None` keeps files forever.
     pub delete_after: Option<Duration>,
     pub sync: bool,
     pub iso_times: bool,
@@ -1013,18 +1028,18 @@ pub struct AcctFile {
     pub header_maps: Vec<HeaderMap>,
     pub write_timeout: Duration,
     pub retry_interval: Duration,
-    /// Files are batches for a web server.
+    /// If set, the files are batches that are posted to this webhook.
     pub webhook: Option<Webhook>,
-    /// None tells who recipients are.
+    /// How recipients are hidden; `None` writes their addresses unchanged.
     pub privacy: Option<Privacy>,
     /// `count-moved-records`.
     pub counts_moved: bool,
 }
 
-/// `privacy-policy`: what stands for the local part of recipients.
+/// `privacy-policy`: what replaces the local part of recipient addresses.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Privacy {
-    /// The same text for all.
+    /// A fixed text.
     Redacted(String),
     /// A hash by SipHash-2-4 with this key.
     SipHash([u8; 16]),
@@ -1047,26 +1062,27 @@ impl std::fmt::Debug for Privacy {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Webhook {
     pub endpoint: Endpoint,
-    /// A batch ends when it is this old.
+    /// A batch is finished when it reaches this age.
     pub max_interval: Duration,
     pub log_verbose: bool,
 }
 
-/// Where something is posted, and how.
+/// An HTTP endpoint that data is posted to, with its connection settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     pub url: WebUrl,
-    /// Lines `Name: value`.
+    /// A file of additional headers, one `Name: value` per line.
     pub extra_headers: Option<PathBuf>,
-    /// With the certificate to show and the authorities to verify the server by.
+    /// TLS settings, including the client certificate and the CA certificates that verify the
+    /// server.
     pub tls: ClientTls,
     pub gzip: bool,
     pub connect_timeout: Duration,
-    /// How long the server may neither read nor write anything.
+    /// How long the server may go without reading or writing any data.
     pub io_timeout: Duration,
 }
 
-/// Where rows go.
+/// The destination of accounting records.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum AcctTarget {
     File(PathBuf),

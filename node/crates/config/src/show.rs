@@ -8,14 +8,15 @@ use crate::settings::Config;
 use crate::syntax::position::Position;
 use crate::syntax::value::Value;
 
-/// What stands for a value that must not be shown.
+/// The mask that replaces a secret value.
 const HIDDEN: &str = "********";
 /// How the absence of a value is shown.
 const NOTHING: &str = "\"\"";
 
 impl Config {
-    /// All directives of the queue `domain/vmta`, sorted by name: name, effective value (`""` for
-    /// none), and where it was set; a default was set nowhere. Passwords are hidden.
+    /// All directives of the queue `domain/vmta`, sorted by name. Each entry has the name, the
+    /// effective value (`""` for none), and the position where it was set (`None` for a default).
+    /// Passwords are masked.
     #[must_use]
     pub fn show_settings(
         &self,

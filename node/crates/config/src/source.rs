@@ -1,38 +1,39 @@
-//! The only door to files: the main configuration file and what it includes.
+//! File access for the configuration: the main file and the files that it includes. All
+//! configuration I/O goes through this module.
 //!
-//! A relative name of an included file is resolved against the directory of the file that names
-//! it. Nothing but configuration text is read here.
+//! The relative name of an included file is resolved against the directory of the including file.
+//! Only configuration text is read here.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-/// Largest configuration file in bytes.
+/// The maximum size of a configuration file, in bytes.
 pub const MAX_FILE_BYTES: usize = 64 * 1024 * 1024;
 
 /// Reads configuration files.
 pub trait Files {
-    /// The content of a file.
+    /// Reads the content of a file.
     ///
     /// # Errors
-    /// When it cannot be read or is larger than [`MAX_FILE_BYTES`].
+    /// Fails if the file cannot be read or is larger than [`MAX_FILE_BYTES`].
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
 
     /// The files that match a pattern with `*`, `?` and `[...]`, sorted by name.
     ///
     /// # Errors
-    /// When the pattern is malformed or a directory cannot be read.
+    /// Fails if the pattern is malformed or a directory cannot be read.
     fn glob(&self, pattern: &Path) -> io::Result<Vec<PathBuf>>;
 
-    /// The system's name, for a configuration without `host-name`.
+    /// The system's host name, for a configuration without `host-name`.
     fn host_name(&self) -> String;
 }
 
-/// The files of this machine.
+/// The local file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemFiles;
 
-/// Where Linux keeps the system's name.
+/// The file in which Linux exposes the host name.
 const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 
 impl Files for SystemFiles {
@@ -64,7 +65,7 @@ impl Files for SystemFiles {
     }
 }
 
-/// Files that exist in memory alone.
+/// An in-memory set of files.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryFiles {
     files: BTreeMap<PathBuf, Vec<u8>>,
@@ -101,7 +102,7 @@ fn invalid_pattern(error: &glob::PatternError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, error.msg)
 }
 
-/// The name without `.` and `..`, as far as that can be said without looking at links.
+/// Removes `.` and `..` from a path lexically, without resolving symbolic links.
 #[must_use]
 pub fn normalized(path: &Path) -> PathBuf {
     let mut parts = PathBuf::new();
@@ -121,7 +122,7 @@ pub fn normalized(path: &Path) -> PathBuf {
     parts
 }
 
-/// The name that `included` has, seen from the file `from`.
+/// Resolves the name `included` relative to the directory of the file `from`.
 #[must_use]
 pub fn resolve(from: &Path, included: &str) -> PathBuf {
     from.parent().unwrap_or_else(|| Path::new("")).join(included)
@@ -132,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn relative_names_start_at_the_including_file() {
+    fn relative_names_resolve_against_the_including_file() {
         assert_eq!(resolve(Path::new("/etc/c/config"), "d/*.conf"), Path::new("/etc/c/d/*.conf"));
         assert_eq!(resolve(Path::new("/etc/c/config"), "/x"), Path::new("/x"));
         assert_eq!(resolve(Path::new("config"), "x"), Path::new("x"));
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_system_finds_sorted_files_and_no_directories() {
+    fn glob_returns_sorted_files_and_skips_directories() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["b.conf", "a.conf", "c.txt"] {
             std::fs::write(dir.path().join(name), name).unwrap();

@@ -1,6 +1,6 @@
-//! One file with everything, as a single node has it, in two: what is about the machine, and what
-//! the nodes of a cluster share. Comments stay above what they stand above; files that are
-//! included are copied as they are where they belong to one side as a whole.
+//! Splits a single-node configuration into a node-local file and a file that the nodes of a cluster
+//! share. Comments stay with the lines that they precede. An included file that belongs entirely to
+//! one side is copied unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -15,35 +15,35 @@ use crate::syntax::lexer;
 use crate::syntax::parser::{self, Item};
 use crate::syntax::position::{SourceLine, Text};
 
-/// Name of the file with what is about one machine.
+/// The name of the file with the node-local settings.
 pub const NODE_FILE: &str = "node.conf";
-/// Name of the file with what all nodes share.
+/// The name of the file with the shared settings.
 pub const CLUSTER_FILE: &str = "cluster.conf";
 
-const NODE_TITLE: &str = "# What this node has of its own. All else is in cluster.conf.\n";
-const CLUSTER_TITLE: &str = "# What all nodes share: mtactl config push cluster.conf\n";
+const NODE_TITLE: &str = "# Node-local settings. Everything else is in cluster.conf.\n";
+const CLUSTER_TITLE: &str = "# Settings shared by all nodes: mtactl config push cluster.conf\n";
 
-/// Two configurations out of one.
+/// The result of splitting a configuration.
 #[derive(Debug)]
 pub struct Split {
-    /// Name below the new directory, and text: [`NODE_FILE`], [`CLUSTER_FILE`], and copies of
-    /// included files.
+    /// The path (relative to the output directory) and text of each file: [`NODE_FILE`],
+    /// [`CLUSTER_FILE`], and copies of included files.
     pub files: Vec<(String, String)>,
-    /// What went where, a line each.
+    /// A summary of what each output file contains, one line per file.
     pub told: Vec<String>,
 }
 
-/// One of the two.
+/// One of the two output files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Side {
     Node,
     Cluster,
 }
 
-/// Splits the configuration in `path`, which is absolute.
+/// Splits the configuration in `path`, which must be absolute.
 ///
 /// # Errors
-/// All errors and warnings of a configuration with errors, or what stands in the way.
+/// Returns all diagnostics if the configuration has errors, or the error that prevents the split.
 pub fn split(path: &Path, files: &dyn Files) -> Result<Split, Vec<Diagnostic>> {
     let loaded = load(path, files);
     if loaded.config.is_none() {
@@ -64,10 +64,10 @@ pub fn split(path: &Path, files: &dyn Files) -> Result<Split, Vec<Diagnostic>> {
     splitter.finish().map_err(|error| vec![error])
 }
 
-/// What has been written to one side.
+/// The output for one side so far.
 struct Half {
     text: String,
-    /// Directives and sections, with how often each came.
+    /// The names of the directives and sections written, each with its count.
     names: Vec<(String, u32)>,
 }
 
@@ -97,9 +97,9 @@ struct Splitter<'a> {
     /// Directory of the main file.
     root: PathBuf,
     sides: BTreeMap<Side, Half>,
-    /// Included files that are kept as they are, by their place below the directory.
+    /// Included files that are copied unchanged, by path relative to `root`.
     copies: BTreeMap<PathBuf, String>,
-    /// Where the last directive or section went.
+    /// The side that received the last directive or section.
     last: Option<Side>,
 }
 
@@ -107,16 +107,16 @@ type Line = Arc<SourceLine>;
 
 impl Splitter<'_> {
     fn half(&mut self, side: Side) -> &mut Half {
-        self.sides.get_mut(&side).expect("both sides are made at the start")
+        self.sides.get_mut(&side).expect("both sides are created at the start")
     }
 
-    /// The lines of a file. That it can be read has been seen.
+    /// The lines of a file. Loading the configuration has already shown that it is readable.
     fn lines(&self, file: &Path) -> Vec<Line> {
         let content = self.files.read(file).unwrap_or_default();
         lexer::lines(file, &String::from_utf8_lossy(&content))
     }
 
-    /// Gives each line of a file at the top level to a side.
+    /// Assigns each line of a top-level file to a side.
     fn file(&mut self, file: &Path) {
         let lines = self.lines(file);
         let mut above: Vec<Line> = Vec::new();
@@ -146,8 +146,8 @@ impl Splitter<'_> {
         self.write(Side::Cluster, &above);
     }
 
-    /// Comments that stand right below a directive and are set off from the next by a blank line
-    /// belong to what is above them.
+    /// Keeps trailing comments with the preceding directive: those directly below it that a blank
+    /// line separates from the next directive.
     fn comments_behind(&mut self, above: &mut Vec<Line>) {
         let blank = |line: &Line| line.text.trim().is_empty();
         if let (Some(side), Some(end)) = (self.last, above.iter().position(blank)) {
@@ -163,7 +163,8 @@ impl Splitter<'_> {
         self.write(side, block);
     }
 
-    /// Writes lines. What they include is carried along and keeps its meaning.
+    /// Writes lines to a side. Files that they include are copied, and paths are adjusted to keep
+    /// their meaning.
     fn write(&mut self, side: Side, lines: &[Line]) {
         for line in lines {
             let text = match included(line) {
@@ -176,7 +177,8 @@ impl Splitter<'_> {
         }
     }
 
-    /// A section goes to one side as a whole, but for node-local sections in a shared one.
+    /// Assigns a section to one side as a whole, except that node-local sections nested in a shared
+    /// one go to the node's file.
     fn section(&mut self, tag: &Text, above: &[Line], block: &[Line]) {
         let scope = scope_of(tag);
         if scope.is_some_and(|scope| scope.home() == Home::NodeLocal) {
@@ -198,8 +200,9 @@ impl Splitter<'_> {
         self.give(Side::Cluster, named(tag), above, &kept);
     }
 
-    /// An `include` stays where all that it includes belongs to one side; else each file goes to
-    /// its side, and one that belongs to both is written out.
+    /// Handles an `include`. The line is kept if everything that it includes belongs to one side.
+    /// Otherwise each file is included from its own side, and a file with content for both sides is
+    /// inlined.
     fn include(&mut self, from: &Path, name: &Text, above: &[Line], line: &Line) {
         let value = unquoted(name);
         let found = self.matching(from, &value);
@@ -228,7 +231,7 @@ impl Splitter<'_> {
         }
     }
 
-    /// The sides to which the content of a file belongs, that of further files included.
+    /// The sides that the content of a file belongs to, including the files that it includes.
     fn sides_of(&self, file: &Path) -> BTreeSet<Side> {
         let items = parser::parse(file, self.files, &mut Diagnostics::default());
         items.iter().flat_map(sides_of_item).collect()
@@ -242,7 +245,8 @@ impl Splitter<'_> {
         vec![path]
     }
 
-    /// A line that names a file as it is right in a file in the main directory.
+    /// Copies the files that a line names, and rewrites the line so that its path is correct from
+    /// the main directory.
     fn carried_line(&mut self, line: &Line, named: &Named<'_>) -> String {
         let Named { keyword, from, name } = named;
         for file in self.matching(from, name) {
@@ -257,8 +261,8 @@ impl Splitter<'_> {
         }
     }
 
-    /// Copies an included file, and what it includes in turn. Files beyond the main directory stay
-    /// where they are.
+    /// Copies an included file and, recursively, the files that it includes. Files outside the main
+    /// directory are left in place.
     fn carry(&mut self, file: &Path) {
         let file = normalized(file);
         let Ok(below) = file.strip_prefix(&self.root).map(Path::to_owned) else { return };
@@ -303,7 +307,8 @@ impl Splitter<'_> {
     }
 }
 
-/// How many lines a section, or a list that goes on in the next line, takes.
+/// The number of lines that a statement or section spans, including the continuation lines of a
+/// list.
 fn extent(first: &Text, lines: &[Line]) -> usize {
     if !first.as_str().starts_with('<') {
         let (keyword, _) = lexer::split_word(first);
@@ -346,10 +351,10 @@ pub(crate) const NAME_FILES: [&str; 5] = [
     "precached-domains-file",
 ];
 
-/// What a line says that names such a file.
+/// A directive that names a file which is part of the configuration.
 struct Named<'a> {
     keyword: &'static str,
-    /// The file in which it stands.
+    /// The file that contains the directive.
     from: &'a Path,
     name: String,
 }
@@ -376,12 +381,14 @@ fn scope_of(text: &Text) -> Option<Scope> {
     if tag.closing { None } else { Scope::of_tag(tag.name.as_str()) }
 }
 
-/// `<domain>`: without the argument, of which there may be hundreds.
+/// Formats a section's tag for the summary, such as `<domain>`. The argument is omitted, because
+/// there may be hundreds of different ones.
 fn named(tag: &Text) -> String {
     format!("<{}>", scope_of(tag).map_or(parser::ALIASES, Scope::tag))
 }
 
-/// What names a machine or something on it goes to the node, what sizes it to the cluster.
+/// The side for a top-level directive. An overridable directive goes to the node if it names a
+/// host, path or address, and otherwise (limits and sizes) to the cluster.
 fn side_of(directive: &str) -> Side {
     let Some(row) = table::row(directive, Scope::Global) else { return Side::Cluster };
     let names = |kind| {

@@ -1,4 +1,4 @@
-//! Tests of the language as a whole: text in, settings and diagnostics out.
+//! End-to-end tests of the configuration language: from text to settings and diagnostics.
 
 mod astray;
 mod checks;
@@ -21,10 +21,10 @@ use std::path::Path;
 use super::*;
 use crate::source::MemoryFiles;
 
-/// Two lines without which there are warnings.
+/// The two lines that a configuration needs in order to produce no warnings.
 const QUIET: &str = "log-file l\nsmtp-listener 127.0.0.1:25\n";
 
-/// The configuration in `text`, which has no errors.
+/// Parses `text`, which must have no errors.
 fn good(text: &str) -> Config {
     Config::from_text(text).unwrap_or_else(|list| panic!("{text}\n{}", printed(&list)))
 }
@@ -33,7 +33,8 @@ fn printed(list: &[Diagnostic]) -> String {
     list.iter().map(|d| format!("{d}\n")).collect()
 }
 
-/// `LINE:COLUMN severity message` of all diagnostics, those without a place as `- severity ...`.
+/// The diagnostics for `text`, each as `LINE:COLUMN severity message`, or `- severity ...` if it
+/// has no position.
 fn said(text: &str) -> Vec<String> {
     let files = MemoryFiles::default().with("config", format!("{QUIET}{text}"));
     load(Path::new("config"), &files).diagnostics.iter().map(|d| numbered(d, 2)).collect()
@@ -43,7 +44,7 @@ fn line_of(diagnostic: &Diagnostic) -> String {
     numbered(diagnostic, 0)
 }
 
-/// The same, where `before` lines stand before the first one that counts.
+/// Formats a diagnostic, subtracting the `before` lines of preamble from its line number.
 fn numbered(diagnostic: &Diagnostic, before: u32) -> String {
     let severity = if diagnostic.is_error() { "error" } else { "warning" };
     match &diagnostic.position {
@@ -54,7 +55,7 @@ fn numbered(diagnostic: &Diagnostic, before: u32) -> String {
     }
 }
 
-/// Checks that exactly these diagnostics come of each text.
+/// Checks that each text produces exactly the expected diagnostics.
 fn check_said(cases: &[(&str, &[&str])]) {
     for (text, expected) in cases {
         assert_eq!(&said(text), expected, "{text}");

@@ -1,4 +1,5 @@
-//! Answers with what DNSSEC says of them (RFC 4033 5, in the view of RFC 7672 2.1).
+//! DNSSEC-validated lookups: results with their security status (RFC 4033 5, as interpreted by RFC
+//! 7672 2.1).
 
 use std::net::IpAddr;
 
@@ -7,12 +8,12 @@ use futures_util::future::BoxFuture;
 use crate::tlsa::Tlsa;
 use crate::{Mx, Resolve};
 
-/// What may be made of an answer. An answer that does not validate is an error and no answer.
+/// The DNSSEC status of a response. A bogus response is reported as an error instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Security {
-    /// The zone is not signed: somebody on the way may have made it up.
+    /// The zone is unsigned, so an on-path attacker could have forged the response.
     Insecure,
-    /// Signed, from a trust anchor down.
+    /// The response has a valid chain of signatures from a trust anchor.
     Secure,
 }
 
@@ -25,46 +26,48 @@ impl std::fmt::Display for Security {
     }
 }
 
-/// Records, possibly none, and what may be made of that.
+/// A possibly empty set of records, with its DNSSEC status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signed<T> {
     /// Empty when the name or the type does not exist.
     pub records: Vec<T>,
-    /// Of the weakest record on the way, or of the denial.
+    /// The weakest status among the records and the aliases that lead to them, or the status of the
+    /// denial.
     pub security: Security,
 }
 
-/// Addresses of one family.
+/// A host's addresses in one family, with their DNSSEC status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedHost {
-    /// Addresses with the weakest of their records and of the aliases that lead there.
+    /// The addresses, with the weakest status among their records and the aliases that lead to
+    /// them.
     pub addresses: Signed<IpAddr>,
-    /// The name at the end, when the host is an alias.
+    /// The end of the CNAME chain, if the host is an alias.
     pub canonical: Option<Canonical>,
 }
 
-/// Where an alias leads.
+/// The canonical name that a CNAME chain leads to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Canonical {
     /// The last name, lower case, without the final dot.
     pub name: String,
-    /// Of the first CNAME record alone.
+    /// The DNSSEC status of the first CNAME record only.
     pub first: Security,
 }
 
-/// There is no answer that could be relied on.
+/// A DNSSEC lookup produced no trustworthy response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unanswered {
     /// Signatures are wrong or missing.
     #[error("the answer does not validate")]
     Bogus,
-    /// The name servers fail, or nobody answers. Validating name servers say so of an answer that
-    /// does not validate.
+    /// The name servers failed or did not respond. A validating name server also reports a bogus
+    /// response as a failure.
     #[error("{0}")]
     Failed(String),
 }
 
-/// A resolver that validates.
+/// A resolver that validates DNSSEC.
 pub trait Validate: Resolve {
     /// MX records of `domain`.
     fn signed_mx(&self, domain: String) -> BoxFuture<'_, Result<Signed<Mx>, Unanswered>>;

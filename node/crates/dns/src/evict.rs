@@ -1,5 +1,5 @@
-//! Forgetting one domain and nothing else. Its exchangers have names of their own, and what is published
-//! for encryption is beside both.
+//! Eviction of a single domain from the resolver's cache. This covers the domain, its MX hosts, and
+//! their TLSA, MTA-STS and TLS-RPT records, which are cached under separate names.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use tokio::time::timeout;
 
 use crate::Resolve;
 
-/// How long it may take to learn the exchangers. Mostly they are in the cache.
+/// The timeout for looking up the domain's MX hosts. They are usually cached.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Forgets what is cached of a domain, or of a host.
+/// Evicts the cached records of a domain or host.
 pub async fn forget(resolver: &dyn Resolve, domain: &str) {
     let domain = domain.trim_end_matches('.');
     let domain = idna::domain_to_ascii(domain).unwrap_or_else(|_| domain.to_ascii_lowercase());
     let found = timeout(PATIENCE, resolver.mx(domain.clone())).await;
-    // Without an answer there is none in the cache.
+    // If the lookup fails or times out, no MX records were cached.
     let exchangers = found.ok().and_then(Result::ok).unwrap_or_default();
     let hosts = exchangers.into_iter().map(|mx| mx.host).filter(|host| !host.is_empty());
     for host in hosts.chain([domain.clone()]) {

@@ -1,8 +1,8 @@
-//! The resolver of a running node, over hickory.
+//! The production DNS resolver, built on hickory.
 //!
-//! Names are always taken as complete: no search domain is ever appended. `/etc/hosts` and
-//! `localhost` are honoured. What is told apart with care is "there is nothing" from "nobody
-//! answered", because the first may bounce mail and the second must not.
+//! Names are always treated as fully qualified: no search domain is appended. `/etc/hosts` and
+//! `localhost` are honoured. Negative responses (NXDOMAIN, NODATA) are carefully distinguished from
+//! lookup failures, because the former may bounce mail and the latter must not.
 
 mod dname;
 mod validating;
@@ -29,13 +29,13 @@ use tokio::sync::Semaphore;
 pub use self::validating::{AnchorsError, anchors};
 use crate::{DnsError, Family, Mx, Resolve};
 
-/// Why a resolver cannot be made.
+/// Why a resolver cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub enum ResolverError {
     /// Neither the configuration nor the system names a server.
     #[error("no name servers: none configured, and /etc/resolv.conf gives none: {0}")]
     NoNameServers(String),
-    /// The library refused the settings.
+    /// Hickory rejected the settings.
     #[error("the resolver cannot be set up: {0}")]
     Setup(String),
     /// The file of trust anchors cannot be used.
@@ -43,19 +43,19 @@ pub enum ResolverError {
     Anchors(#[from] AnchorsError),
 }
 
-/// Answers kept; the least useful go first.
+/// The maximum number of cached responses. The least useful are evicted first.
 const CACHE_ENTRIES: u64 = 32_768;
-/// "There is nothing" is believed no longer than this, whatever the zone says: operators repair
-/// zones and expect mail to move.
+/// The maximum TTL of negative responses, regardless of the zone's own: operators repair zones and
+/// then expect mail to flow.
 const NEGATIVE_TTL_MAX: Duration = Duration::from_secs(15 * 60);
-/// Answers are believed no longer than this.
+/// The maximum TTL of positive responses.
 const POSITIVE_TTL_MAX: Duration = Duration::from_secs(24 * 3600);
-/// One look-up with all its retries and aliases takes no longer than this, and a second one no longer,
-/// alias by alias.
+/// The timeout for one lookup, including its retries and CNAMEs. The DNAME fallback, which follows
+/// aliases one by one, gets the same time again.
 const LOOKUP_MAX: Duration = Duration::from_secs(30);
-/// Look-ups under way at once; the others wait.
+/// The maximum number of lookups in flight; further ones wait.
 const LOOKUPS_MAX: usize = 512;
-/// The types of records that look-ups are about.
+/// All record types that this resolver queries.
 const ASKED_FOR: [RecordType; 9] = [
     RecordType::A,
     RecordType::AAAA,
@@ -67,7 +67,7 @@ const ASKED_FOR: [RecordType; 9] = [
     RecordType::TLSA,
     RecordType::TXT,
 ];
-/// Times are those of resolv.conf(5).
+/// The timeout and retry count are the defaults of resolv.conf(5).
 const TRY_TIMEOUT: Duration = Duration::from_secs(5);
 const TRIES_AGAIN: usize = 2;
 
@@ -87,11 +87,12 @@ impl std::fmt::Debug for SystemResolver {
 }
 
 impl SystemResolver {
-    /// Asks `name_servers`, or the system's when there are none. They are told that answers over UDP
-    /// may have `udp_bytes`, if that is given. To be called on the runtime that is to own the sockets.
+    /// Creates a resolver that queries `name_servers`, or the system's servers if that is empty.
+    /// `udp_bytes` is the EDNS payload size to advertise, if given. Must be called on the runtime
+    /// that is to own the sockets.
     ///
     /// # Errors
-    /// When no server is known.
+    /// Fails if no name server is known.
     pub fn new(name_servers: &[SocketAddr], udp_bytes: Option<u16>) -> Result<Self, ResolverError> {
         Self::build(name_servers, udp_bytes, None)
     }
@@ -151,7 +152,8 @@ impl SystemResolver {
         }
     }
 
-    /// One look-up, also of a name that a signed record redirects with many others.
+    /// Performs one lookup. If validation fails, retries alias by alias, in case the name is below
+    /// a signed DNAME record.
     async fn raw(&self, name: Name, kind: RecordType) -> Result<Lookup, NetError> {
         match self.ask(name.clone(), kind).await {
             Err(NetError::Dns(NetDnsError::DnssecBogus)) => {
@@ -162,7 +164,7 @@ impl SystemResolver {
         }
     }
 
-    /// Asks the library, on the runtime that owns the sockets.
+    /// Queries hickory, on the runtime that owns the sockets.
     async fn ask(&self, name: Name, kind: RecordType) -> Result<Lookup, NetError> {
         let (resolver, permits) = (self.resolver.clone(), Arc::clone(&self.permits));
         let asked = name.clone();
@@ -186,7 +188,7 @@ impl SystemResolver {
     async fn mx(&self, domain: &str) -> Result<Vec<Mx>, DnsError> {
         let name = complete(domain)?;
         let found = match self.lookup(name.clone(), RecordType::MX).await {
-            // A name that only the hosts file knows exists all the same.
+            // A name that is only in the hosts file still exists.
             Err(DnsError::NoSuchDomain) if self.static_addresses(&name).is_some() => {
                 return Err(DnsError::NoRecords);
             }
@@ -242,7 +244,7 @@ impl SystemResolver {
         some(texts.collect())
     }
 
-    /// What the hosts file says about a name: all that there is to say about it.
+    /// The addresses of a name in the hosts file. If there are any, DNS is not consulted.
     fn static_addresses(&self, name: &Name) -> Option<Vec<IpAddr>> {
         let of = |kind| self.hosts.lookup_static_host(&Query::query(name.clone(), kind));
         let found: Vec<_> = [RecordType::AAAA, RecordType::A]
@@ -289,7 +291,7 @@ impl Resolve for SystemResolver {
     }
 }
 
-/// The system's servers and timing, without its search list.
+/// Parses the system's name servers and timeouts from resolv.conf, dropping its search list.
 fn system(file: io::Result<Vec<u8>>) -> Result<(ResolverConfig, ResolverOpts), ResolverError> {
     let (config, options) = file
         .map_err(NetError::from)
@@ -306,7 +308,8 @@ fn server(address: &SocketAddr) -> NameServerConfig {
     config
 }
 
-/// A name for the wire, complete. A text that can be no name names no domain.
+/// Converts text to a fully qualified DNS name. Text that is not a valid name is reported as a
+/// nonexistent domain.
 fn complete(text: &str) -> Result<Name, DnsError> {
     let ascii = if text.is_ascii() {
         text.to_owned()
@@ -318,7 +321,7 @@ fn complete(text: &str) -> Result<Name, DnsError> {
     Ok(name)
 }
 
-/// Lower case, without the final dot; empty for the root.
+/// Formats a name in lower case without the final dot; empty for the root.
 fn host_text(name: &Name) -> String {
     name.to_ascii().trim_end_matches('.').to_ascii_lowercase()
 }
@@ -331,8 +334,8 @@ fn some<T>(found: Vec<T>) -> Result<Vec<T>, DnsError> {
     if found.is_empty() { Err(DnsError::NoRecords) } else { Ok(found) }
 }
 
-/// Both families together. A failure of one counts only when the other gives nothing: then it is
-/// not known whether there is nothing.
+/// Merges the AAAA and A results. A failure of one family is reported only if the other has no
+/// addresses, because it is then unknown whether the host has any.
 fn merge(
     v6: Result<Vec<IpAddr>, DnsError>,
     v4: Result<Vec<IpAddr>, DnsError>,
@@ -362,7 +365,7 @@ fn error(error: NetError) -> DnsError {
         NetError::Dns(NetDnsError::ResponseCode(code)) => {
             temporary(format!("DNS server answered {code}"))
         }
-        // Nothing there, in a zone where that needs no signature.
+        // A negative response from an unsigned zone, which needs no proof.
         NetError::Dns(NetDnsError::Nsec { response, proof: Proof::Insecure, .. }) => {
             match response.response_code {
                 ResponseCode::NXDomain => DnsError::NoSuchDomain,

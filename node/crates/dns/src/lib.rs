@@ -1,5 +1,5 @@
-//! Name resolution: the trait that delivery uses, its hickory implementation, and the order of
-//! mail exchangers (RFC 5321 5.1, RFC 7505).
+//! DNS resolution: the resolver trait that delivery uses, its hickory implementation, and the
+//! ordering of MX hosts (RFC 5321 5.1, RFC 7505).
 
 pub mod dnssec;
 pub mod evict;
@@ -16,13 +16,13 @@ use futures_util::future::BoxFuture;
 /// One MX record.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mx {
-    /// Lower is tried first.
+    /// The preference; lower values are tried first.
     pub preference: u16,
-    /// The exchanger, lower case, without the final dot; empty for a null MX (RFC 7505).
+    /// The MX host, in lower case and without the final dot; empty for a null MX (RFC 7505).
     pub host: String,
 }
 
-/// A family of addresses.
+/// An IP address family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Family {
     /// A records.
@@ -32,13 +32,13 @@ pub enum Family {
 }
 
 impl Family {
-    /// IPv6, or else IPv4.
+    /// `V6` if `is_ipv6` is true, otherwise `V4`.
     #[must_use]
     pub const fn of_ipv6(is_ipv6: bool) -> Self {
         if is_ipv6 { Self::V6 } else { Self::V4 }
     }
 
-    /// That of an address.
+    /// The family of an address.
     #[must_use]
     pub const fn of(address: &IpAddr) -> Self {
         match address {
@@ -48,22 +48,22 @@ impl Family {
     }
 }
 
-/// Why a look-up gave nothing.
+/// Why a DNS lookup returned no records.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DnsError {
     /// The name does not exist (NXDOMAIN).
     #[error("no such domain")]
     NoSuchDomain,
-    /// The name exists, without records of this type.
+    /// The name exists, but has no records of this type (NODATA).
     #[error("no records")]
     NoRecords,
-    /// Server failure, refusal, time-out: try again later.
+    /// A server failure, refusal or timeout. The lookup should be retried later.
     #[error("{0}")]
     Temporary(String),
 }
 
 impl DnsError {
-    /// What went wrong, if it may go well another time.
+    /// The error text if the error is temporary, otherwise `None`.
     #[must_use]
     pub fn temporary(self) -> Option<String> {
         match self {
@@ -73,7 +73,7 @@ impl DnsError {
     }
 }
 
-/// A resolver.
+/// A DNS resolver.
 pub trait Resolve: Send + Sync + 'static {
     /// MX records of `domain`, in no particular order. CNAMEs are followed.
     fn mx(&self, domain: String) -> BoxFuture<'_, Result<Vec<Mx>, DnsError>>;
@@ -81,7 +81,7 @@ pub trait Resolve: Send + Sync + 'static {
     /// Addresses of `host`, IPv6 and IPv4. CNAMEs are followed.
     fn addresses(&self, host: String) -> BoxFuture<'_, Result<Vec<IpAddr>, DnsError>>;
 
-    /// Addresses of `host` in one family alone, whatever became of the question for the other one.
+    /// The addresses of `host` in one family, independent of the result for the other family.
     fn addresses_in(
         &self,
         host: String,
@@ -94,7 +94,7 @@ pub trait Resolve: Send + Sync + 'static {
         })
     }
 
-    /// Hosts of the MX records of `domain`. One without a name says that there is none (RFC 7505).
+    /// The MX hosts of `domain`. A null MX (RFC 7505) is omitted.
     fn exchangers(&self, domain: String) -> BoxFuture<'_, Result<Vec<String>, DnsError>> {
         Box::pin(async move {
             let hosts = self.mx(domain).await?.into_iter().map(|mx| mx.host);
@@ -102,19 +102,20 @@ pub trait Resolve: Send + Sync + 'static {
         })
     }
 
-    /// Names that reverse resolution gives for `address`.
+    /// The PTR names of `address`.
     fn names(&self, address: IpAddr) -> BoxFuture<'_, Result<Vec<String>, DnsError>>;
 
-    /// TXT records of `name`, each with its parts joined. What is no UTF-8 is left out. A resolver
-    /// that knows hosts alone has none.
+    /// The TXT records of `name`, each with its strings concatenated. Records that are not UTF-8
+    /// are omitted. The default implementation, for resolvers that only know hosts, returns no
+    /// records.
     fn texts(&self, _name: String) -> BoxFuture<'_, Result<Vec<String>, DnsError>> {
         Box::pin(std::future::ready(Err(DnsError::NoRecords)))
     }
 
-    /// Forgets what is cached.
+    /// Clears the cache.
     fn clear_cache(&self);
 
-    /// Forgets what is cached of this name (lower case, DNS form) alone. A resolver without a cache has
-    /// nothing to forget.
+    /// Evicts one name (lower case, ASCII form) from the cache. The default implementation, for
+    /// resolvers without a cache, does nothing.
     fn forget(&self, _name: &str) {}
 }

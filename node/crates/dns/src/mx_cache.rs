@@ -1,7 +1,8 @@
-//! Mail exchangers for who cannot wait for an answer, and the queue that follows from them: mail for
-//! a domain whose exchangers are those of a rollup (`<mx-rollup-list>`) goes into that of the rollup.
+//! An MX cache for callers that cannot wait for DNS, and the rollup decision that depends on it:
+//! mail for a domain whose MX hosts match an `<mx-rollup-list>` entry goes into that rollup's
+//! queue.
 //!
-//! Nothing is asked here while there is no such list.
+//! No lookups are made here unless a rollup list is configured.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,40 +17,41 @@ use tokio::sync::mpsc;
 
 use crate::{DnsError, Mx, Resolve};
 
-/// An answer is used for so long. The resolver has a cache of its own, which heeds times to live.
+/// How long a cached result is fresh. The resolver has its own cache, which honours TTLs.
 pub const FRESH: Duration = Duration::from_secs(60);
-/// A domain that nobody has looked up is asked for once in this time.
+/// The minimum interval between background lookups of the same domain.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
-/// Domains remembered.
+/// The maximum number of cached domains.
 const DOMAINS_MAX: usize = 50_000;
-/// Domains that wait to be looked up; mail for others finds out when it is sent.
+/// The maximum number of domains waiting for a background lookup. For other domains, the queue is
+/// determined when their mail is sent.
 const WANTED_MAX: usize = 1024;
-/// Domains looked up at the same time.
+/// The maximum number of concurrent background lookups.
 const AT_ONCE: usize = 16;
 
-/// What name servers say of a domain.
+/// The result of looking up a domain's MX records.
 pub type Answer = Result<Arc<[Mx]>, Silence>;
 
-/// They have no answer for now.
+/// A temporary failure of an MX lookup.
 #[derive(Clone, Debug)]
 pub struct Silence {
-    /// What they say instead.
+    /// The error text.
     pub reason: String,
-    /// The answer before that.
+    /// The last successful result, if there was one.
     old: Option<Arc<[Mx]>>,
 }
 
-/// An old answer is better than none.
+/// Falls back to the stale result if the lookup failed.
 fn usable(answer: Answer) -> Result<Arc<[Mx]>, String> {
     answer.or_else(|silence| silence.old.ok_or(silence.reason))
 }
 
-/// What is known of a domain.
+/// The cache entry of a domain.
 struct Known {
-    /// None before the first one.
+    /// The latest result; `None` until the first lookup completes.
     answer: Option<Answer>,
     fresh_until: Instant,
-    /// Somebody looks it up, or is about to.
+    /// Until this time a background lookup is queued or in flight, and no other is requested.
     asked_until: Instant,
 }
 
@@ -62,7 +64,7 @@ impl Known {
     }
 }
 
-/// The memory of a node.
+/// A node's cache of MX records.
 pub struct Exchangers {
     resolver: Arc<dyn Resolve>,
     known: Mutex<HashMap<String, Known>>,
@@ -70,7 +72,7 @@ pub struct Exchangers {
 }
 
 impl Exchangers {
-    /// An empty memory, and the task that looks up what it is asked for and does not know.
+    /// Creates an empty cache, and the task that performs its background lookups.
     pub fn new(resolver: Arc<dyn Resolve>) -> (Arc<Self>, impl Future<Output = ()> + use<>) {
         let (wanted, asked) = mpsc::channel(WANTED_MAX);
         let exchangers = Arc::new(Self { resolver, known: Mutex::default(), wanted });
@@ -78,8 +80,8 @@ impl Exchangers {
         (exchangers, looking)
     }
 
-    /// The queue's domain for new mail, as far as that is known at once. Mail in the queue of a domain
-    /// that turns out to belong to a rollup moves before it is sent.
+    /// The queue domain for new mail, using only cached records. If the domain later turns out to
+    /// belong to a rollup, its mail moves to the rollup's queue before it is sent.
     #[must_use]
     pub fn queue_domain(&self, config: &Config, domain: &str, vmta: &str) -> String {
         let own = config.queue_domain(domain, vmta);
@@ -91,17 +93,17 @@ impl Exchangers {
         rollup.unwrap_or(own)
     }
 
-    /// Is it known that the mail of a queue with this domain stays in it?
+    /// Whether it is known that mail in this domain's queue will not move to a rollup.
     #[must_use]
     pub fn is_settled(&self, config: &Config, domain: &str, vmta: &str) -> bool {
         !config.may_roll_up(domain, vmta)
             || self.recall(domain).is_some_and(|records| rollup_of(config, &records).is_none())
     }
 
-    /// The queue's domain for new mail, found out if need be.
+    /// The queue domain for new mail, looking up the MX records if necessary.
     ///
     /// # Errors
-    /// What a name server said that has no answer for now.
+    /// Returns the error text of a temporary DNS failure.
     pub async fn home(&self, config: &Config, domain: &str, vmta: &str) -> Result<String, String> {
         let own = config.queue_domain(domain, vmta);
         if !config.may_roll_up(&own, vmta) {
@@ -111,11 +113,11 @@ impl Exchangers {
         Ok(rollup_of(config, &records).map_or(own, |rollup| rollup.name.clone()))
     }
 
-    /// The name of the rollup into whose queue the mail of this one belongs. Without an answer name
-    /// servers are asked again each time: the queue that waits for them holds up no other.
+    /// The name of the rollup that this queue's mail belongs to, if any. A cached failure is
+    /// retried on every call, because a queue that waits for its own lookup delays no other queue.
     ///
     /// # Errors
-    /// As [`Self::home`].
+    /// As for [`Self::home`].
     pub async fn rollup(
         &self,
         config: &Config,
@@ -132,20 +134,21 @@ impl Exchangers {
         Ok(rollup_of(config, &records).map(|rollup| rollup.name.clone()))
     }
 
-    /// The exchangers of a domain; itself if it names none, and nothing if it takes no mail or does
-    /// not exist. An old answer is better than none.
+    /// The MX records of a domain: the domain itself if it has none (implicit MX), and an empty
+    /// list if it has a null MX or does not exist. If the lookup fails, a stale result is used.
     ///
     /// # Errors
-    /// As [`Self::home`].
+    /// As for [`Self::home`].
     pub async fn of(&self, domain: &str) -> Result<Arc<[Mx]>, String> {
         usable(self.answer(domain).await)
     }
 
-    /// What name servers say now. It holds for a minute, also that they say nothing: to find that out
-    /// takes long, and who sends for many domains cannot wait for it with each message.
+    /// The current lookup result, without falling back to stale records. Results are cached for a
+    /// minute, including failures: a failure is slow to detect, and a queue that sends to many
+    /// domains cannot wait for it with every message.
     ///
     /// # Errors
-    /// When they have no answer.
+    /// Fails if the lookup failed temporarily.
     pub async fn answer(&self, domain: &str) -> Answer {
         match self.fresh(domain) {
             Some(answer) => answer,
@@ -174,17 +177,18 @@ impl Exchangers {
         answer
     }
 
-    /// Forgets everything.
+    /// Clears the cache.
     pub fn clear(&self) {
         self.known.lock().clear();
     }
 
-    /// Forgets one domain.
+    /// Evicts one domain from the cache.
     pub fn forget(&self, domain: &str) {
         self.known.lock().remove(domain);
     }
 
-    /// What is known, however old. What is not fresh is looked up.
+    /// The cached records, however stale. Requests a background lookup if they are missing or
+    /// stale.
     fn recall(&self, domain: &str) -> Option<Arc<[Mx]>> {
         let now = monotonic();
         let mut all = self.known.lock();
@@ -215,7 +219,8 @@ impl Exchangers {
             }
         }
         match all.get_mut(domain) {
-            // The answer may have been faster than who asked for it.
+            // The lookup may have completed before its requester stored this placeholder, so keep
+            // the result.
             Some(known) if new.answer.is_none() => known.asked_until = new.asked_until,
             Some(known) => *known = new,
             None => _ = all.insert(domain.to_owned(), new),
@@ -223,15 +228,16 @@ impl Exchangers {
     }
 }
 
-/// The domain by whose exchangers mail in the queue of a rollup is sent: the recipient's, or that of
-/// the queue into which `queue-to` puts it.
+/// The domain whose MX records route a message in a rollup queue: the recipient's domain, or the
+/// domain that `queue-to` redirects it to.
 #[must_use]
 pub fn routed_by(config: &Config, domain: &str, vmta: &str) -> String {
     let own = config.queue_domain(domain, vmta);
     if is_rollup(&own) { domain.to_owned() } else { own }
 }
 
-/// Only exchangers of lowest preference count.
+/// The rollup that these MX records match. Only the records with the lowest preference value are
+/// considered.
 fn rollup_of<'a>(config: &'a Config, exchangers: &[Mx]) -> Option<&'a Rollup> {
     let lowest = exchangers.iter().map(|mx| mx.preference).min()?;
     let first = exchangers.iter().filter(|mx| mx.preference == lowest);
@@ -241,7 +247,7 @@ fn rollup_of<'a>(config: &'a Config, exchangers: &[Mx]) -> Option<&'a Rollup> {
 async fn look_up(exchangers: Arc<Exchangers>, mut asked: mpsc::Receiver<String>) {
     let asked = stream::poll_fn(|context| asked.poll_recv(context));
     let exchangers = exchangers.as_ref();
-    // Without an answer the next message asks again.
+    // Errors are ignored: a later message requests the lookup again.
     let look = |domain: String| async move { drop(exchangers.of(&domain).await) };
     asked.for_each_concurrent(AT_ONCE, look).await;
 }

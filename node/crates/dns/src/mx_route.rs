@@ -1,5 +1,5 @@
-//! Where mail for a domain goes: candidates in the order in which they are to be tried
-//! (RFC 5321 5.1, RFC 7505).
+//! MX routing: the candidate addresses for a domain's mail, in the order in which they should be
+//! tried (RFC 5321 5.1, RFC 7505).
 
 mod planner;
 
@@ -12,39 +12,40 @@ use rand::seq::SliceRandom as _;
 use self::planner::Planner;
 use crate::{DnsError, Resolve};
 
-/// Candidates of one plan.
+/// The maximum number of candidates in a route.
 const CANDIDATES_MAX: usize = 20;
 
 /// One address to connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// The host's name, lower case; the address as text when there is none.
+    /// The host name in lower case, or the address as text if there is no name.
     pub host: String,
-    /// Where to connect.
+    /// The address and port to connect to.
     pub address: SocketAddr,
-    /// Of the MX record, or the position of the level in a list of hosts; lower comes first.
+    /// The MX preference, or the index of the level in `smtp-hosts`. Lower values are tried first.
     pub preference: u16,
-    /// The domain whose mail exchanger it is, or which has none and is its own; none when the
-    /// configuration or an address literal names the host.
+    /// The domain for which this host is an MX (or the implicit MX). `None` if the host comes from
+    /// the configuration or an address literal.
     pub domain: Option<String>,
 }
 
-/// Why there is nowhere to go.
+/// Why a domain has no usable route.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RouteError {
     /// The domain does not exist.
     #[error("no such domain")]
     NoSuchDomain,
-    /// The domain says that it takes no mail (RFC 7505).
+    /// The domain has a null MX and accepts no mail (RFC 7505).
     #[error("domain does not accept mail (null MX)")]
     NullMx,
-    /// The domain exists and names no host that has an address, or none but itself.
+    /// The domain exists, but none of its MX hosts has an address, or it has no MX record and one
+    /// is required.
     #[error("no mail exchanger with an address")]
     NoMx,
     /// Every host that could be tried is this server (RFC 5321 5.1).
     #[error("mail for this domain loops back to this server")]
     Loop,
-    /// Not known for now.
+    /// A temporary failure; the route should be resolved again later.
     #[error("{0}")]
     Temporary(String),
 }
@@ -59,18 +60,21 @@ impl From<DnsError> for RouteError {
     }
 }
 
-/// Who asks: what a route must not lead back to, and what can be reached.
+/// The sending node: its names and listeners, for loop detection, and the address families that it
+/// can reach.
 #[derive(Clone, Debug)]
 pub struct Sender {
-    /// Names of this server or cluster, in any case.
+    /// The names of this server or cluster, compared case-insensitively.
     pub names: Vec<String>,
-    /// Addresses and ports that it listens on; `0.0.0.0` and `::` stand for all of a family.
+    /// The addresses and ports that the node listens on; `0.0.0.0` and `::` stand for a whole
+    /// family.
     pub sockets: Vec<SocketAddr>,
-    /// It has an IPv4 address to send from.
+    /// Whether the node has an IPv4 source address.
     pub ipv4: bool,
-    /// It has an IPv6 address to send from.
+    /// Whether the node has an IPv6 source address.
     pub ipv6: bool,
-    /// A domain without mail exchangers is not its own: its address is not tried.
+    /// Whether an MX record is required. If so, the domain's own address is not used as an implicit
+    /// MX.
     pub needs_mx: bool,
 }
 
@@ -79,11 +83,12 @@ impl Sender {
         self.names.iter().any(|name| name.eq_ignore_ascii_case(host))
     }
 
-    /// Would a connection to this address end here? Which other addresses the machine has is not
-    /// known, but whoever may not send through here must not get in by way of loopback.
+    /// Whether a connection to this address would reach this node. The host's other addresses are
+    /// unknown, but loopback must be caught, so that a client without relay permission cannot gain
+    /// it by routing mail through loopback.
     fn listens_on(&self, address: SocketAddr) -> bool {
         let ip = match address.ip().to_canonical() {
-            // The system connects to itself.
+            // A connection to the unspecified address goes to localhost.
             IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
             IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
             ip => ip,
@@ -106,28 +111,28 @@ impl Sender {
 /// One entry of a configured list of hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hop {
-    /// What it names.
+    /// The host to connect to.
     pub target: Target,
     /// Port to connect to.
     pub port: u16,
 }
 
-/// What an entry names.
+/// The target of an entry in a configured list of hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
     /// An address.
     Address(IpAddr),
     /// A name with address records; MX records are not looked up.
     Host(String),
-    /// The mail exchangers of a domain.
+    /// The MX hosts of a domain.
     Mx(String),
 }
 
-/// The way to `domain`, a name or an address literal, by its MX records. `seed` decides the order
-/// of equals.
+/// Resolves the route to `domain`, a name or an address literal, from its MX records. `seed`
+/// determines the order of hosts with equal preference.
 ///
 /// # Errors
-/// When there is nobody to connect to.
+/// Fails if there is no address to connect to.
 pub async fn plan(
     resolver: &dyn Resolve,
     domain: &str,
@@ -144,8 +149,8 @@ pub async fn plan(
     Ok(found)
 }
 
-/// Leaves no more than [`CANDIDATES_MAX`], and some of each host: one with very many addresses does not
-/// keep mail from those behind it (RFC 5321 5.1).
+/// Truncates the list to [`CANDIDATES_MAX`] while keeping some addresses of each host, so that a
+/// host with very many addresses does not crowd out the later ones (RFC 5321 5.1).
 fn shorten(found: &mut Vec<Candidate>) {
     if found.len() <= CANDIDATES_MAX {
         return;
@@ -157,11 +162,11 @@ fn shorten(found: &mut Vec<Candidate>) {
     found.truncate(CANDIDATES_MAX);
 }
 
-/// The way by configured hosts (`smtp-hosts`): levels of preference, each with equals. A host that
-/// gives nothing is passed over.
+/// Resolves the route from configured hosts (`smtp-hosts`), given as preference levels of equally
+/// preferred hosts. A host that does not resolve is skipped.
 ///
 /// # Errors
-/// When none gives anything: a temporary reason if there was one, else the last.
+/// Fails if no host resolves. A temporary error is reported in preference to a permanent one.
 pub async fn plan_hosts(
     resolver: &dyn Resolve,
     levels: &[Vec<Hop>],
@@ -198,7 +203,7 @@ pub fn literal(domain: &str) -> Option<IpAddr> {
     }
 }
 
-/// Of two reasons the one to report: what may pass by itself comes before what is final.
+/// Chooses which of two errors to report. A temporary error takes precedence over a permanent one.
 fn graver(one: RouteError, other: RouteError) -> RouteError {
     match (&one, &other) {
         (RouteError::Temporary(_), _) => one,

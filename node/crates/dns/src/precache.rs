@@ -1,5 +1,5 @@
-//! Domains whose mail exchangers are always in the resolver's cache (`<dns>`): their first message of a
-//! while does not wait for name servers.
+//! DNS precaching (`<dns>`): keeps the MX records of the listed domains in the resolver's cache, so
+//! that the first message after a pause does not wait for name servers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,15 +10,15 @@ use futures_util::{StreamExt as _, stream};
 
 use crate::{DnsError, Resolve};
 
-/// Domains looked up at the same time.
+/// The maximum number of domains that are looked up concurrently.
 const AT_ONCE: usize = 8;
-/// Exchangers of one domain whose addresses are looked up.
+/// The maximum number of MX hosts per domain whose addresses are looked up.
 const HOSTS_MAX: usize = 20;
-/// Nothing is looked up more often.
+/// The minimum refresh interval.
 const INTERVAL_MIN: Duration = Duration::from_secs(10);
 
-/// Looks the domains of the configuration up again and again. The cache answers what it knows, so that
-/// name servers are asked only for what has gone from it.
+/// Periodically looks up the configured domains. Lookups go through the cache, so name servers are
+/// queried only for records that have expired or been evicted.
 pub async fn keep(config: Arc<ArcSwap<Config>>, resolver: Arc<dyn Resolve>) {
     loop {
         let wanted = config.load().precached.clone();
@@ -32,7 +32,7 @@ async fn look_up(resolver: &dyn Resolve, domains: &[String]) {
     looking.buffer_unordered(AT_ONCE).collect::<()>().await;
 }
 
-/// Who sends to the domain asks the same.
+/// Makes the same queries that a delivery to the domain would make.
 async fn exchangers(resolver: &dyn Resolve, domain: String) {
     let hosts: Vec<String> = match resolver.mx(domain.clone()).await {
         Ok(found) => found.into_iter().map(|mx| mx.host).filter(|host| !host.is_empty()).collect(),
@@ -40,7 +40,7 @@ async fn exchangers(resolver: &dyn Resolve, domain: String) {
         Err(DnsError::NoSuchDomain | DnsError::Temporary(_)) => Vec::new(),
     };
     for host in hosts.into_iter().take(HOSTS_MAX) {
-        // What comes of it is in the cache, and that is all.
+        // The lookup only serves to fill the cache.
         let _cached = resolver.addresses(host).await;
     }
 }
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
     use crate::Mx;
 
-    /// Remembers what it was asked.
+    /// A fake resolver that records its queries.
     #[derive(Default)]
     struct Asked(Mutex<Vec<String>>);
 
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whatever_a_message_would_ask_is_asked_before() {
+    async fn precaching_makes_the_same_queries_as_a_delivery() {
         let resolver = Asked::default();
         let domains = ["a.test", "null.test", "plain.test", "gone.test"].map(str::to_owned);
         look_up(&resolver, &domains).await;

@@ -5,20 +5,21 @@ use std::str::FromStr;
 
 use data_encoding::HEXUPPER_PERMISSIVE;
 
-/// Data of a record beyond this size is not looked at, in bytes: certificates are smaller.
+/// The maximum size of a record's data, in bytes. Larger records are ignored, since real
+/// certificates are smaller.
 pub const DATA_MAX_BYTES: usize = 16 << 10;
-/// Records of one name that are looked at.
+/// The maximum number of records per name that are considered.
 pub const RECORDS_MAX: usize = 64;
 
-/// One record. The numbers are as published; what they mean and whether they can be used is
-/// decided where they are matched.
+/// One TLSA record. The numbers are as published; the code that matches certificates interprets
+/// them and decides whether the record is usable.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tlsa {
-    /// Certificate usage: 2 names an authority, 3 the server's own certificate.
+    /// The certificate usage: 2 (DANE-TA) is a CA, 3 (DANE-EE) is the server's own certificate.
     pub usage: u8,
-    /// 0 is the whole certificate, 1 its public key.
+    /// The selector: 0 is the whole certificate, 1 is its public key.
     pub selector: u8,
-    /// 0 is the data itself, 1 its SHA-256, 2 its SHA-512.
+    /// The matching type: 0 is the data itself, 1 is its SHA-256, 2 is its SHA-512.
     pub matching: u8,
     /// Certificate association data.
     pub data: Vec<u8>,
@@ -32,7 +33,7 @@ impl fmt::Display for Tlsa {
     }
 }
 
-/// A text that is no record.
+/// The text is not a valid TLSA record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a TLSA record is three numbers from 0 to 255 and data in hexadecimal digits")]
 pub struct NotTlsa;
@@ -40,7 +41,7 @@ pub struct NotTlsa;
 impl FromStr for Tlsa {
     type Err = NotTlsa;
 
-    /// Reads the data of a record as a zone file has it; the digits may be in groups.
+    /// Parses a record in zone file format. The hexadecimal digits may be split into groups.
     fn from_str(text: &str) -> Result<Self, NotTlsa> {
         let mut words = text.split_ascii_whitespace();
         let mut number = || -> Option<u8> {
@@ -64,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_written_as_they_are_read() {
+    fn records_round_trip_through_text() {
         for text in ["3 1 1 1F85", "0 0 0 00", "255 255 255 ABCDEF"] {
             assert_eq!(text.parse::<Tlsa>().unwrap().to_string(), text);
         }
@@ -74,7 +75,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_record_survives_its_text(
+        fn any_record_round_trips_through_text(
             usage: u8,
             selector: u8,
             matching: u8,
@@ -85,7 +86,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_is_too_odd(text in ".{0,60}", numbers in "[0-9 ]{0,12}[0-9a-fA-F ]{0,40}") {
+        fn any_text_is_rejected_or_round_trips(text in ".{0,60}", numbers in "[0-9 ]{0,12}[0-9a-fA-F ]{0,40}") {
             for text in [text, numbers] {
                 if let Ok(record) = text.parse::<Tlsa>() {
                     proptest::prop_assert_eq!(record.to_string().parse::<Tlsa>(), Ok(record));
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn malformed_text_is_rejected() {
         for text in ["", "3", "3 1", "3 1 1", "3 1 1 1", "3 1 1 0g", "256 1 1 00", "+3 1 1 00", "é"]
         {
             assert_eq!(text.parse::<Tlsa>(), Err(NotTlsa), "{text}");

@@ -452,8 +452,9 @@ fn route_end(path: &str) -> Option<usize> {
     None
 }
 
-/// An address, or a local part alone, as it is compared: `"a..b"@x.example` and `a..b@x.example` are one
-/// mailbox. What needs quotes keeps them, so that an `@` in them never passes for the one before the domain.
+/// Normalizes an address or a bare local part for comparison: `"a..b"@x.example` and
+/// `a..b@x.example` are the same mailbox. Necessary quotes are kept, so that a quoted `@` is never
+/// mistaken for the domain separator.
 pub fn unquoted(address: &str) -> Cow<'_, str> {
     let quoted = address.strip_prefix('"').and_then(|rest| rest.rsplit_once('"'));
     let Some((quoted, domain)) = quoted else { return address.into() };
@@ -463,7 +464,7 @@ pub fn unquoted(address: &str) -> Cow<'_, str> {
     let mut local = String::with_capacity(address.len());
     let mut letters = quoted.chars();
     while let Some(letter) = letters.next() {
-        // What follows a backslash stands for itself.
+        // A backslash escapes the next character.
         local.extend(if letter == '\\' { letters.next() } else { Some(letter) });
     }
     if !needs_no_quotes(&local) {
@@ -472,8 +473,8 @@ pub fn unquoted(address: &str) -> Cow<'_, str> {
     (local + domain).into()
 }
 
-/// Is a local part made of atoms and dots? These may stand anywhere: old mailboxes of docomo.ne.jp and
-/// ezweb.ne.jp have them where RFC 5321 4.1.2 has none.
+/// Whether a local part consists only of atoms and dots. Dots are allowed in any position, because
+/// old mailboxes at docomo.ne.jp and ezweb.ne.jp have them where RFC 5321 4.1.2 forbids them.
 pub fn needs_no_quotes(local: &str) -> bool {
     let is_special = |c: char| " \"(),:;<>@[\\]".contains(c) || c.is_control();
     !local.trim_start_matches('.').is_empty() && !local.contains(is_special)

@@ -1,5 +1,5 @@
-//! A set of mail addresses: by domain, one by one, and by expression. Quotes that a local part can do
-//! without do not make it another one.
+//! A set of email addresses, given by domain, individually or by regular expression. Unnecessary
+//! quotes around a local part are ignored in comparisons.
 
 use std::collections::HashSet;
 
@@ -8,21 +8,21 @@ use convoy_message::address::unquoted;
 use crate::resolve::domains::matches;
 use crate::syntax::network::{DomainPattern, domain_to_ascii};
 
-/// The set.
+/// A set of email addresses.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Addresses {
-    /// Every address of these domains.
+    /// Domains whose addresses are all in the set.
     pub(crate) domains: Vec<DomainPattern>,
-    /// Whole addresses, lower case.
+    /// Complete addresses, in lower case.
     pub(crate) single: HashSet<String>,
-    /// Local parts, lower case, whatever the domain.
+    /// Local parts that match in any domain, in lower case.
     pub(crate) locals: HashSet<String>,
-    /// What is looked for in whole addresses.
+    /// Regular expressions that are matched against the complete address.
     pub(crate) patterns: Vec<fancy_regex::Regex>,
 }
 
 impl Addresses {
-    /// Is there none?
+    /// Whether the set is empty.
     pub(crate) fn is_empty(&self) -> bool {
         self.domains.is_empty() && self.names_no_user()
     }
@@ -31,7 +31,7 @@ impl Addresses {
         self.single.is_empty() && self.locals.is_empty() && self.patterns.is_empty()
     }
 
-    /// Does the address belong to it? Case does not matter, nor do quotes that nothing needs.
+    /// Whether the set contains the address, ignoring case and unnecessary quotes.
     pub(crate) fn hold(&self, local: &str, domain: &str) -> bool {
         let domain = domain_to_ascii(domain).unwrap_or_else(|| domain.to_lowercase());
         if self.domains.iter().any(|pattern| matches(pattern, &domain)) {
@@ -54,20 +54,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mailbox_is_compared_in_one_form() {
+    fn unquoted_removes_only_unnecessary_quotes() {
         for (address, expected) in [
             ("a.b@x.example", "a.b@x.example"),
             ("\"a.b\"@X.example", "a.b@X.example"),
             ("\"a..b\"@x.example", "a..b@x.example"),
             ("\".A.\"", ".A."),
             ("\"\\a\\.\\.b\"@x.example", "a..b@x.example"),
-            // Without quotes these would be something else.
+            // These local parts need their quotes.
             ("\"a@b\"@x.example", "\"a@b\"@x.example"),
             ("\"a\\ b\"@x.example", "\"a b\"@x.example"),
             ("\"a\\\"\\\\b\"@x.example", "\"a\\\"\\\\b\"@x.example"),
             ("\"\"@x.example", "\"\"@x.example"),
             ("\"..\"@x.example", "\"..\"@x.example"),
-            // These are no addresses.
+            // Invalid addresses are returned unchanged.
             ("\"a\"b@x.example", "\"a\"b@x.example"),
             ("\"", "\""),
             ("", ""),

@@ -1,4 +1,5 @@
-//! `<transmissions-api>`: who may submit mail over HTTP, and where. Pure.
+//! Settings of `<transmissions-api>`: the API keys and listeners for submitting mail over HTTP. No
+//! I/O.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -7,13 +8,13 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 
 use crate::settings::ServerTls;
 
-/// The source of what is submitted over HTTP.
+/// The name of the `<source>` that applies to mail submitted over HTTP.
 pub const API_SOURCE: &str = "{transmissions-api}";
 
 /// `<transmissions-api>` with its listeners.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Api {
-    /// `api-key`: whoever sends one of them may submit.
+    /// `api-key`: a client that presents one of these keys may submit mail.
     pub(crate) keys: Vec<String>,
     /// `<transmissions-api-listener>`, in file order.
     pub listeners: Vec<ApiListener>,
@@ -30,7 +31,7 @@ pub struct Api {
 pub struct ApiListener {
     /// Address and port; an address of all zeros listens on all addresses of its family.
     pub address: SocketAddr,
-    /// It never speaks in clear.
+    /// TLS settings. The listener never accepts plaintext connections.
     pub tls: ServerTls,
 }
 
@@ -42,14 +43,14 @@ impl fmt::Debug for Api {
 }
 
 impl Api {
-    /// May a client submit that sent this key?
+    /// Whether `key` is a configured API key, which allows the client to submit mail.
     #[must_use]
     pub fn admits(&self, key: &[u8]) -> bool {
         let same = |known: &String| verify_slices_are_equal(known.as_bytes(), key).is_ok();
         !key.is_empty() && self.keys.iter().any(same)
     }
 
-    /// Is there any key?
+    /// Whether any API key is configured.
     #[must_use]
     pub const fn has_keys(&self) -> bool {
         !self.keys.is_empty()
@@ -64,7 +65,7 @@ mod tests {
                             tls-allow-tlsv1.2 no\n</transmissions-api-listener>\n";
 
     #[test]
-    fn listeners_stand_within_the_section_or_beside_it() {
+    fn listeners_may_be_nested_in_the_section_or_at_the_top_level() {
         let keys = " api-key one\n api-key two\n log-requests yes\n";
         for text in [
             format!("<transmissions-api>\n{keys}{LISTENER}</transmissions-api>\n"),
@@ -83,13 +84,13 @@ mod tests {
     }
 
     #[test]
-    fn without_a_certificate_nothing_is_opened() {
+    fn listener_without_a_certificate_is_not_opened() {
         let text = LISTENER.replace("tls-certificate a.pem", "");
         assert!(Config::from_text(&text).unwrap().api.listeners.is_empty());
     }
 
     #[test]
-    fn without_any_version_of_tls_there_is_an_error() {
+    fn disabling_all_tls_versions_is_an_error() {
         let text = LISTENER.replace("allow-tlsv1.2 no", "allow-tlsv1.2 no\ntls-allow-tlsv1.3 no");
         assert!(Config::from_text(&text).is_err());
     }

@@ -1,4 +1,4 @@
-//! Sorts bounces into categories by patterns: the first that matches wins.
+//! Bounce classification by regular expression: the first matching pattern decides the category.
 
 use std::sync::{Arc, LazyLock};
 
@@ -9,9 +9,10 @@ use crate::syntax::value::compile;
 
 /// The category of a bounce that no pattern matches.
 const OTHER: &str = "other";
-/// The category that lists made for PowerMTA give to deliveries, by `/^2.\d+.\d+;/`.
+/// The category that pattern lists written for PowerMTA assign to successful deliveries, using
+/// `/^2.\d+.\d+;/`.
 const SUCCESS: &str = "success";
-/// No more of a text than this is looked at, in bytes.
+/// Only this many leading bytes of a text are matched.
 const MAX_TEXT_BYTES: usize = 4_096;
 
 /// One line of `<bounce-category-patterns>`.
@@ -21,7 +22,7 @@ pub(crate) struct CategoryRule {
     pub(crate) category: String,
 }
 
-/// Patterns in order.
+/// An ordered list of category patterns.
 #[derive(Clone, Debug)]
 pub(crate) struct BounceCategories {
     rules: Vec<CategoryRule>,
@@ -43,12 +44,12 @@ impl BounceCategories {
         all
     }
 
-    /// The category of deliveries; mostly they have none.
+    /// The category of successful deliveries. It is empty for most pattern lists.
     pub(crate) const fn of_deliveries(&self) -> &'static str {
         if self.has_success { SUCCESS } else { "" }
     }
 
-    /// The list that holds without `<bounce-category-patterns>`; compiled once.
+    /// The default list, used when there is no `<bounce-category-patterns>`. It is compiled once.
     pub(crate) fn builtin() -> Arc<Self> {
         BUILTIN_RULES.clone()
     }
@@ -57,7 +58,7 @@ impl BounceCategories {
     pub(crate) fn category(&self, text: &str) -> &str {
         let end = (0..=MAX_TEXT_BYTES.min(text.len())).rev().find(|i| text.is_char_boundary(*i));
         let text = &text[..end.unwrap_or(0)];
-        // A pattern that runs out of its backtracking limit does not match.
+        // A pattern that exceeds its backtracking limit counts as not matching.
         let found = self.rules.iter().find(|r| r.regex.is_match(text).unwrap_or(false));
         found.map_or(OTHER, |rule| &rule.category)
     }

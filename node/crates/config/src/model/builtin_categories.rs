@@ -1,13 +1,14 @@
-//! The built-in list of bounce categories. What a server says in words comes before its status
-//! code, because many servers send 5.7.1 or 5.0.0 for everything.
+//! The built-in bounce category patterns. Patterns for the reply text come before those for the
+//! status code, because many servers send 5.7.1 or 5.0.0 for every failure.
 
-/// Pattern and category, in order. A test covers every category.
+/// Pairs of pattern and category, in matching order. A test covers every category.
 pub(crate) const BUILTIN: &[(&str, &str)] = &[
-    // Made by this server, not by another one.
+    // Failures generated locally, not by a remote server.
     (r"virtual ?mta.*(does not exist|no such)|no such virtual ?mta", "bad-configuration"),
     (r"system incorrectly configured|^[45]\.3\.5;", "bad-configuration"),
     (r"message expired|delivery time expired|queue(d)? too long|^[45]\.4\.7;", "message-expired"),
-    // A sender's domain before one of recipients: both are said not to exist.
+    // Sender domain errors come before recipient domain errors, because both say that a domain does
+    // not exist.
     (r"sender address rejected|domain of sender|invalid DNS MX or A/AAAA", "invalid-sender"),
     (
         r"no such domain|domain (name |\S+ )?(does not exist|not found)|nxdomain|\binvalid domain\b",
@@ -16,13 +17,13 @@ pub(crate) const BUILTIN: &[(&str, &str)] = &[
     (r"no mail hosts for domain|null ?mx|does not accept (any )?mail \(nullmx\)", "bad-domain"),
     (r"routing loop|mail loop|too many hops|loop detected|loops back", "routing-errors"),
     (r"unable to route|dns (lookup|query) failure|name service error", "routing-errors"),
-    // Viruses before spam: filters for both mention both.
+    // Viruses come before spam, because combined filters mention both.
     (r"virus|malware|trojan|infected|phish(ing)?\b", "virus-related"),
     (r"\bspam|junk ?mail|unsolicited|bulk ?mail|\bUBE\b|\bUCE\b", "spam-related"),
     (r"\b(rbl|dnsbl|surbl|uribl)\b|spamhaus|spamcop|barracuda|senderscore", "spam-related"),
     (r"black ?list|block ?list|deny ?list|listed (at|in|on|by)\b|poor reputation", "spam-related"),
     (r"banned send(er|ing)|user complaints", "spam-related"),
-    // What the message holds.
+    // Message content.
     (r"content presents a potential security issue", "content-related"),
     (r"attachment|content (was )?(rejected|not (allowed|accepted)|blocked)", "content-related"),
     (r"message (content|header|body).*(reject|denied|not (allowed|accepted))", "content-related"),
@@ -52,7 +53,7 @@ pub(crate) const BUILTIN: &[(&str, &str)] = &[
     ),
     (r"sender.*(reject|denied|invalid|unknown|not (exist|found|allowed)|verif)", "invalid-sender"),
     (r"(invalid|bad|unknown) (sender|return path|mail from)", "invalid-sender"),
-    // Exchange Online's filter in front of a directory that does not know the recipient.
+    // Exchange Online's directory-based filter gives this reply for an unknown recipient.
     (r"recipient address rejected: access denied", "bad-mailbox"),
     (r"does ?n.t have an? \S+ account", "bad-mailbox"),
     (
@@ -67,7 +68,7 @@ pub(crate) const BUILTIN: &[(&str, &str)] = &[
         r"no (mailbox|account|user|one) (here )?(by|with) that name|not a (valid|known) (user|mailbox|recipient)",
         "bad-mailbox",
     ),
-    // Permissions.
+    // Authentication and policy.
     (
         r"\b(dmarc|dkim|spf)\b|authentication (is )?(required|failed)|unauthenticated",
         "policy-related",
@@ -85,9 +86,9 @@ pub(crate) const BUILTIN: &[(&str, &str)] = &[
         r"no answer|ETIMEDOUT|connection timed out|(host|network) (is )?unreachable|timeout",
         "no-answer-from-host",
     ),
-    // Status codes, for servers that say nothing in words.
+    // Status codes, for replies whose text matched nothing above.
     (r"^[45]\.1\.[1346];", "bad-mailbox"),
-    // A null MX has no other words. Exchange Online says 5.1.10 of recipients.
+    // A null MX is a bare 5.1.10 with no text. Exchange Online uses 5.1.10 for unknown recipients.
     (r"^[45]\.1\.2;|^5\.1\.10;$", "bad-domain"),
     (r"^[45]\.1\.[78];", "invalid-sender"),
     (r"^[45]\.1\.\d+;", "bad-mailbox"),

@@ -1,5 +1,5 @@
-//! Which key signs mail of which domain: `domain-key` at the top level, of virtual MTAs, and in lists
-//! that messages choose from.
+//! DKIM key selection by domain, from `domain-key` directives at the top level, in virtual MTAs,
+//! and in lists that a message can select.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::PathBuf;
@@ -12,28 +12,28 @@ use crate::settings::CertificateFile;
 use crate::syntax::network::DomainPattern;
 use crate::syntax::position::Position;
 
-/// Private keys by the file that they are in.
+/// Loaded private keys, by file path.
 pub type SigningKeys = HashMap<PathBuf, Arc<Key>>;
 
 /// One `domain-key`.
 #[derive(Clone, Debug)]
 pub struct DomainKey {
-    /// Where its public half is in the DNS, below `_domainkey`.
+    /// The selector: the DNS label under `_domainkey` at which the public key is published.
     pub selector: String,
-    /// For which domains it is, as written.
+    /// The domain pattern that the key signs for, as written.
     pub domains: String,
-    /// The private key.
+    /// The file with the private key.
     pub file: CertificateFile,
-    /// Where the file is named.
+    /// The position of the file name in the configuration.
     pub position: Position,
 }
 
-/// A key that fits a domain.
+/// A key that matches a domain.
 #[derive(Clone, Debug)]
 pub struct Fit<'a> {
     /// The key.
     pub key: &'a DomainKey,
-    /// The domain that signs: the one that was asked for, or one above it.
+    /// The signing domain: the requested domain or one of its parents.
     pub domain: String,
 }
 
@@ -41,39 +41,40 @@ pub struct Fit<'a> {
 #[derive(Clone, Debug, Default)]
 pub struct DomainKeys {
     pub(crate) global: KeyTable,
-    /// Those of virtual MTAs, and of pools for their members.
+    /// Keys by virtual MTA, including those inherited from pools.
     pub(crate) vmtas: HashMap<String, KeyTable>,
     /// `<domain-key-list>`.
     pub(crate) lists: HashMap<String, KeyTable>,
 }
 
 impl DomainKeys {
-    /// Keys for mail of `domain` (lower case, DNS form) sent by a virtual MTA, the one that counts
-    /// first: those of the virtual MTA before the others, and each in the order of the file. A key of
-    /// a domain above this one fits as well.
+    /// The keys that match `domain` (lower case, ASCII form) for mail sent by a virtual MTA, in
+    /// order of precedence: the virtual MTA's keys before the global ones, each in file order. The
+    /// key of a parent domain also matches.
     #[must_use]
     pub fn fitting<'a>(&'a self, vmta: &str, domain: &str) -> Vec<Fit<'a>> {
         let tables: Vec<_> = self.vmtas.get(vmta).into_iter().chain([&self.global]).collect();
         fitting(&tables, domain)
     }
 
-    /// The same among the keys of a list; none if there is no such list.
+    /// The keys in a `<domain-key-list>` that match `domain`. Empty if there is no such list.
     #[must_use]
     pub fn fitting_in<'a>(&'a self, list: &str, domain: &str) -> Vec<Fit<'a>> {
         self.lists.get(list).map_or_else(Vec::new, |table| fitting(&[table], domain))
     }
 
-    /// Keys for mail sent by a virtual MTA, whatever its domain, in the order in which they count.
+    /// All keys available to a virtual MTA, for any domain, in order of precedence.
     pub fn of(&self, vmta: &str) -> impl Iterator<Item = &DomainKey> {
         self.vmtas.get(vmta).into_iter().chain([&self.global]).flat_map(|table| &table.keys)
     }
 
-    /// Every key, in no order.
+    /// Every key, in no particular order.
     pub fn all(&self) -> impl Iterator<Item = &DomainKey> {
         self.tables().flat_map(|table| &table.keys)
     }
 
-    /// Tells of a domain (lower case, DNS form) whether any key fits it, wherever that stands.
+    /// Returns a predicate for whether any key, in any scope, matches a domain (lower case, ASCII
+    /// form).
     pub(crate) fn any_fits(&self) -> impl Fn(&str) -> bool {
         let known: HashSet<_> = self.tables().flat_map(|table| table.by_pattern.keys()).collect();
         move |domain| patterns_for(domain).any(|(pattern, _)| known.contains(&pattern))
@@ -88,16 +89,16 @@ fn fitting<'a>(tables: &[&'a KeyTable], domain: &str) -> Vec<Fit<'a>> {
     tables.iter().flat_map(|table| table.fitting(domain)).collect()
 }
 
-/// Keys of one place, found by domain however many there are.
+/// The keys of one scope, indexed by domain pattern so that lookups stay fast with many keys.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KeyTable {
     keys: Vec<DomainKey>,
-    /// Places in `keys`.
+    /// Indices into `keys`.
     by_pattern: HashMap<DomainPattern, Vec<usize>>,
 }
 
 impl KeyTable {
-    /// Adds keys, each with the domains that it is for, in the order in which they count.
+    /// Adds keys with their domain patterns, in order of precedence.
     pub(crate) fn extend(
         &mut self,
         keys: impl IntoIterator<Item = (Vec<DomainPattern>, DomainKey)>,
@@ -110,7 +111,7 @@ impl KeyTable {
         }
     }
 
-    /// Those that fit, in the order of the file, each with the domain that signs.
+    /// The keys that match the domain, in file order, each with its signing domain.
     fn fitting(&self, domain: &str) -> Vec<Fit<'_>> {
         let mut found = BTreeMap::new();
         for (pattern, signing) in patterns_for(domain) {
@@ -126,7 +127,7 @@ impl KeyTable {
     }
 }
 
-/// What the keys that fit a domain are for, each with the domain that signs.
+/// The key patterns that match a domain, each with the resulting signing domain.
 fn patterns_for(domain: &str) -> impl Iterator<Item = (DomainPattern, &str)> {
     let own = patterns_of(domain).into_iter().chain([DomainPattern::Any]);
     let above = domain.match_indices('.').map(move |(dot, _)| &domain[dot + 1..]);

@@ -1,5 +1,5 @@
-//! `mx-connection-limit` and `ip-connection-limit`: connections that a host gets at most from each
-//! source address, whatever the queue.
+//! `mx-connection-limit` and `ip-connection-limit`: the maximum number of connections from each
+//! source address to a remote host, across all queues.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -8,16 +8,17 @@ use crate::resolve::domains::patterns_of;
 use crate::settings::PerSource;
 use crate::syntax::network::DomainPattern;
 
-/// Limits by the host's name, and by its address. Both hold.
+/// Connection limits by host name and by IP address. Both kinds apply.
 #[derive(Clone, Debug, Default)]
 pub struct HostLimits {
-    /// None is unlimited, also where a more general pattern has a limit.
+    /// `None` means unlimited, and overrides the limit of a more general pattern.
     pub(crate) by_name: HashMap<DomainPattern, Option<u32>>,
     pub(crate) by_address: PerSource<u32>,
 }
 
 impl HostLimits {
-    /// The limit of a name (lower case): that of the most specific pattern. None is unlimited.
+    /// The limit for a host name (lower case), from the most specific matching pattern. `None`
+    /// means unlimited.
     #[must_use]
     pub fn of_name(&self, host: &str) -> Option<u32> {
         if self.by_name.is_empty() {
@@ -27,7 +28,7 @@ impl HostLimits {
         patterns.find_map(|pattern| self.by_name.get(&pattern)).copied().flatten()
     }
 
-    /// The limit of an address: that of the smallest network. None is unlimited.
+    /// The limit for an address, from the most specific matching network. `None` means unlimited.
     #[must_use]
     pub fn of_address(&self, address: IpAddr) -> Option<u32> {
         self.by_address.of(address)
@@ -39,7 +40,7 @@ mod tests {
     use crate::Config;
 
     #[test]
-    fn the_most_specific_line_about_a_host_counts() {
+    fn the_most_specific_matching_limit_applies() {
         let config = Config::from_text(
             "domain-macro big one,two\n\
              mx-connection-limit *.mx.example 20\n\
@@ -70,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn without_lines_no_host_has_a_limit() {
+    fn hosts_are_unlimited_by_default() {
         let config = Config::from_text("host-name mta.example\n").unwrap();
         assert_eq!(config.host_limits.of_name("mx.example"), None);
         assert_eq!(config.host_limits.of_address("192.0.2.1".parse().unwrap()), None);

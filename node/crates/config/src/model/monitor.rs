@@ -1,4 +1,4 @@
-//! The web monitor: who may read it and give commands, and where it listens. Pure.
+//! Settings of the web monitor: access control and listen addresses. No I/O.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -13,13 +13,13 @@ use crate::syntax::network;
 /// `http-…`: the web monitor.
 #[derive(Clone, Debug)]
 pub struct WebMonitor {
-    /// `http-mgmt-port`; 0 for none.
+    /// `http-mgmt-port`; 0 disables the monitor.
     pub port: u16,
-    /// Who may read, and give commands.
+    /// Which clients may read the monitor and send it commands.
     pub access: WebAccess,
-    /// `http-csrf-protection`: commands without a key need the token of a page.
+    /// `http-csrf-protection`: commands without an API key need the CSRF token of a page.
     pub csrf_protection: bool,
-    /// `http-default-max-items`: rows of a table.
+    /// `http-default-max-items`: the default number of rows in a table.
     pub max_items: u32,
     /// `http-default-sort-order`.
     pub order: RowOrder,
@@ -31,19 +31,20 @@ pub struct WebMonitor {
     pub log_tls: bool,
     /// `http-redirect-to-https`.
     pub redirect_to_https: bool,
-    /// `http-strict-transport-security-max-age`; 0 says nothing to browsers.
+    /// `http-strict-transport-security-max-age`, in seconds; 0 sends no HSTS header.
     pub strict_transport_s: u32,
-    /// With the certificates of SMTP listeners that have none of their own, under `http-tls-…`.
+    /// TLS settings: the default certificates of the SMTP listeners, combined with the `http-tls-…`
+    /// directives.
     pub tls: Option<ServerTls>,
 }
 
-/// By what rows are sorted.
+/// The sort order of table rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RowOrder {
     /// Most recipients first.
     #[default]
     Recipients,
-    /// Names.
+    /// By name.
     Name,
     /// Most bytes first.
     Size,
@@ -52,9 +53,9 @@ pub enum RowOrder {
 /// `http-access` and `http-api-key`.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct WebAccess {
-    /// In the order of the file: a network, and what its clients may do, if anything.
+    /// Networks in file order, each with the role of its clients; `None` denies access.
     pub(crate) networks: Vec<(IpNet, Option<Role>)>,
-    /// Whoever sends one of them may do everything from anywhere.
+    /// API keys. A client that sends one has full access from any address.
     pub(crate) keys: Vec<String>,
 }
 
@@ -67,8 +68,8 @@ impl fmt::Debug for WebAccess {
 }
 
 impl WebAccess {
-    /// What may a client do that came from `address` and sent `key`? The first line that fits counts;
-    /// whoever none fits may do nothing.
+    /// The role of a client at `address` that sent `key`. A valid key grants full access. Otherwise
+    /// the first matching network applies, and a client that matches none is denied.
     #[must_use]
     pub fn role(&self, address: IpAddr, key: Option<&[u8]>) -> Option<Role> {
         if self.knows(key) {
@@ -78,7 +79,7 @@ impl WebAccess {
         first.and_then(|(_, role)| *role)
     }
 
-    /// Is this one of the keys?
+    /// Whether `key` is a configured API key.
     #[must_use]
     pub fn knows(&self, key: Option<&[u8]>) -> bool {
         let same = |known: &String, key| verify_slices_are_equal(known.as_bytes(), key).is_ok();
@@ -90,7 +91,7 @@ impl WebAccess {
         self.networks.iter().filter(|(_, role)| role.is_some()).map(|(network, _)| network)
     }
 
-    /// What may everybody do who can connect?
+    /// The highest role that is granted to every address, and therefore to untrusted clients.
     pub(crate) fn of_strangers(&self) -> Option<Role> {
         let all = self.networks.iter().filter(|(network, _)| network.prefix_len() == 0);
         all.filter_map(|(_, role)| *role).max()
@@ -98,7 +99,8 @@ impl WebAccess {
 }
 
 impl WebMonitor {
-    /// Where it listens: nowhere if nobody may read, and on loopback alone if nobody else may.
+    /// The listen addresses: none if no client has access, and only loopback if no remote client
+    /// has access.
     #[must_use]
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let by_key = !self.access.keys.is_empty();
@@ -126,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_line_that_fits_a_client_says_what_it_may_do() {
+    fn the_first_matching_line_sets_the_role_of_a_client() {
         let lines = "http-access 10.1.0.10 none\nhttp-access 10.1.0/24 admin\n\
                      http-access 10.0.0.0/8 none\nhttp-access ::1 monitor,deny-logs\n\
                      http-access 192.0.2.0/24 operator\nhttp-access 192.0.2.7 none\n";
@@ -147,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn old_lines_admit_whom_no_other_line_names() {
+    fn legacy_directives_apply_only_where_http_access_does_not_match() {
         let lines = "http-mgmt-source 10.0.0.0/8\nno-http-mgmt-source 10.1.0.0/16\n\
                      http-access 10.1.2.3 monitor\nhttp-access 10.2.0.0/16 none\n";
         let access = monitor(lines).access;
@@ -163,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_admits_from_anywhere() {
+    fn an_api_key_grants_access_from_any_address() {
         let access = monitor(&format!("http-api-key {KEY}\nhttp-access 0/0 none\n")).access;
         let client = "198.51.100.1".parse().unwrap();
         for (key, expected) in
@@ -179,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_port_is_opened_where_somebody_may_read() {
+    fn the_port_is_opened_only_where_a_client_has_access() {
         let any = "0.0.0.0:8080 [::]:8080";
         let loopback = "127.0.0.1:8080 [::1]:8080";
         for (lines, expected) in [
@@ -201,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_those_of_the_table() {
+    fn defaults_come_from_the_directive_table() {
         let web = monitor("");
         assert_eq!((web.port, web.max_items, web.order), (8080, 10, RowOrder::Recipients));
         assert!(web.redirect_to_https && !web.log_requests && web.tls.is_none());
@@ -211,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_and_ciphers_are_those_of_the_monitor() {
+    fn the_monitor_has_its_own_tls_versions_and_ciphers() {
         let lines = "smtp-server-tls-certificate /etc/convoy/mail.pem\n\
                      smtp-listener 127.0.0.1:2525\nsmtp-server-tls-allow-tlsv1.3 no\n\
                      smtp-server-tls-ciphers AES128\nhttp-tls-allow-tlsv1.2 no\n\
@@ -225,14 +227,15 @@ mod tests {
     }
 
     #[test]
-    fn the_certificate_is_that_of_smtp_listeners() {
+    fn the_monitor_uses_the_default_smtp_certificate() {
         let certificate = "smtp-server-tls-certificate /etc/convoy/mail.pem\n";
         let listener = "smtp-listener 127.0.0.1:2525\n";
         let own = "<smtp-listener 127.0.0.1:2525>\n tls-certificate /x.pem\n</smtp-listener>\n";
         for (lines, expected) in [
             (format!("{certificate}{listener}"), true),
             (listener.to_owned(), false),
-            // Nobody has looked at a file that no listener uses.
+            // A certificate file that no listener uses is never loaded, so the monitor does not get
+            // it either.
             (format!("{certificate}{own}"), false),
         ] {
             assert_eq!(monitor(&lines).tls.is_some(), expected, "{lines}");

@@ -1,6 +1,7 @@
-//! `<pattern-list>`: which virtual MTA sends a message, by its header, sender and recipients.
+//! Virtual MTA selection with `<pattern-list>`, by a message's headers, sender and recipients.
 //!
-//! The first line that fits counts. When it names another list, that one decides alone.
+//! The first matching line applies. If it calls another list, that list alone decides: evaluation
+//! does not return to the caller.
 
 use std::collections::HashMap;
 
@@ -8,17 +9,17 @@ use convoy_message::address::unquoted;
 
 use crate::syntax::regex_set::Patterns;
 
-/// What the lists look at.
+/// The parts of a message that pattern lists match against.
 pub struct Letter<'a> {
-    /// The envelope sender without brackets; nothing for the empty one.
+    /// The envelope sender without angle brackets; empty for the null sender.
     pub sender: &'a str,
     /// Envelope recipients, in the order given.
     pub recipients: &'a [String],
-    /// The text of the header with this name, as it stands behind the colon.
+    /// Returns the raw text after the colon of the header with the given name.
     pub header: &'a dyn Fn(&str) -> Option<String>,
 }
 
-/// What a line looks at.
+/// The part of the message that a line matches against.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Subject {
     /// `*`.
@@ -29,14 +30,14 @@ pub(crate) enum Subject {
     Header(String),
 }
 
-/// What becomes of a message that fits.
+/// The result for a message that matches a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// A virtual MTA or a pool sends it.
+    /// Select this virtual MTA or pool.
     Vmta(String),
-    /// Another list decides, by its number.
+    /// Continue with the list at this index.
     List(usize),
-    /// The lists do not choose.
+    /// Select no virtual MTA.
     Nothing,
 }
 
@@ -44,19 +45,20 @@ pub(crate) enum Outcome {
 #[derive(Clone, Debug)]
 pub(crate) struct Line {
     pub(crate) subject: Subject,
-    /// A pattern that compiles.
+    /// A valid regular expression.
     pub(crate) pattern: String,
     pub(crate) outcome: Outcome,
 }
 
-/// One list. Lines have numbers, and those about the same subject are looked for together.
+/// One compiled list. Lines are numbered, and lines that match the same part of the message are
+/// evaluated together.
 #[derive(Clone, Debug)]
 struct PatternList {
     outcomes: Vec<Outcome>,
     recipients: Patterns,
     senders: Patterns,
     headers: Vec<(String, Patterns)>,
-    /// The first line that fits everything.
+    /// The number of the first `*` line.
     anything: Option<usize>,
 }
 
@@ -83,7 +85,7 @@ impl PatternList {
         }
     }
 
-    /// The first line that fits whoever the recipient is.
+    /// The first matching line among those that do not depend on the recipient.
     fn for_all(&self, letter: &Letter<'_>) -> Option<usize> {
         let by_header =
             |(name, patterns): &(String, Patterns)| patterns.first(&(letter.header)(name)?);
@@ -97,22 +99,22 @@ impl PatternList {
 #[derive(Clone, Debug, Default)]
 pub struct PatternLists {
     lists: Vec<PatternList>,
-    /// The numbers of those that have a name.
+    /// The index of each named list.
     names: HashMap<String, usize>,
 }
 
 impl PatternLists {
-    /// Out of lists that do not lead back to themselves.
+    /// Compiles the lists, which must not contain call cycles.
     pub(crate) fn new(lists: &[Vec<Line>], names: HashMap<String, usize>) -> Self {
         Self { lists: lists.iter().map(|lines| PatternList::new(lines)).collect(), names }
     }
 
-    /// The virtual MTA or pool that a list gives a message. Where recipients differ, the first one
-    /// for whom there is any decides for all.
+    /// The virtual MTA or pool that a list selects for a message. The first recipient for which the
+    /// list selects one decides for the whole message.
     #[must_use]
     pub fn choose(&self, list: &str, letter: &Letter<'_>) -> Option<&str> {
         let first = *self.names.get(list)?;
-        // What is the same for all recipients is looked for once.
+        // Lines that do not depend on the recipient are evaluated only once per list.
         let mut for_all: Vec<Option<Option<usize>>> = vec![None; self.lists.len()];
         letter.recipients.iter().find_map(|recipient| {
             let recipient = unquoted(recipient);
@@ -131,7 +133,8 @@ impl PatternLists {
     }
 }
 
-/// The first of the calls, by list, that leads back to a list on the way to it.
+/// Cycle detection by depth-first search. `calls` holds the outgoing calls of each list. Returns
+/// the first call that closes a cycle.
 pub(crate) fn circle<T>(calls: &[Vec<(usize, T)>]) -> Option<&T> {
     #[derive(Clone, Copy)]
     enum State {
@@ -141,7 +144,7 @@ pub(crate) fn circle<T>(calls: &[Vec<(usize, T)>]) -> Option<&T> {
     }
     let mut states = vec![State::New; calls.len()];
     for start in 0..calls.len() {
-        // Each list on the way, and how many of its calls have been followed.
+        // The current search path: each list on it, and how many of its calls have been followed.
         let mut way = vec![(start, 0)];
         while let Some((list, followed)) = way.last_mut() {
             let Some((next, call)) = calls[*list].get(*followed) else {
@@ -177,7 +180,7 @@ mod tests {
         Subject::Header(name.to_owned())
     }
 
-    /// What list `a` makes of a message with the header `x-kind`.
+    /// The virtual MTA that list `a` selects for a message whose `x-kind` header is `kind`.
     fn chosen(
         lists: &[Vec<Line>],
         kind: Option<&str>,
@@ -192,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_line_that_fits_decides() {
+    fn the_first_matching_line_decides() {
         let lists = [vec![
             line(header("x-kind"), "^\\s*test", to("test")),
             line(Subject::Recipient, "@slow", to("slow")),
@@ -212,7 +215,7 @@ mod tests {
             (Some(" bulk"), "", &["x@dull.example"], None),
             (None, "", &["x@y.example"], None),
             (None, "", &[], None),
-            // The first recipient for whom there is a virtual MTA.
+            // The first recipient that selects a virtual MTA decides.
             (None, "", &["x@y.example", "x@fast.example", "x@slow.example"], Some("fast")),
             (None, "", &["x@dull.example", "x@slow.example", "x@fast.example"], Some("slow")),
             (Some(" bulk"), "", &["x@y.example", "x@slow.example"], Some("bulk")),
@@ -223,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn another_list_decides_alone() {
+    fn a_called_list_does_not_return_to_its_caller() {
         let lists = [
             vec![
                 line(Subject::Sender, "^a", Outcome::List(1)),
@@ -250,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_that_lead_back_to_themselves_are_found() {
+    fn call_cycles_are_detected() {
         let check = |calls: &[Vec<(usize, &str)>], expected: Option<&str>| {
             assert_eq!(circle(calls).copied(), expected, "{calls:?}");
         };

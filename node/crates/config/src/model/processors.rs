@@ -1,21 +1,21 @@
-//! `<bounce-processor>` and `<feedback-loop-processor>`: to which addresses reports come, and what
-//! becomes of mail there.
+//! `<bounce-processor>` and `<feedback-loop-processor>`: the addresses that receive asynchronous
+//! bounces and FBL complaints, and how mail to them is handled.
 
 use convoy_message::report::About;
 
 use super::address_list::Addresses;
 
-/// What a processor looks for.
+/// The kind of report that a processor parses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reads {
-    /// What other servers say of deliveries: `<bounce-processor>`.
+    /// Asynchronous bounces and other DSNs: `<bounce-processor>`.
     Bounces,
-    /// What providers say of complaints: `<feedback-loop-processor>`.
+    /// FBL complaints from mailbox providers: `<feedback-loop-processor>`.
     Complaints,
 }
 
 impl Reads {
-    /// What reports that it looks for are about.
+    /// The report type that the message parser should look for.
     #[must_use]
     pub const fn about(self) -> About {
         match self {
@@ -24,8 +24,8 @@ impl Reads {
         }
     }
 
-    /// Domain of the queue in which mail ends that was read and goes nowhere. No address has such a
-    /// domain.
+    /// The domain of the pseudo-queue for mail that was processed and is not delivered. No real
+    /// address has such a domain.
     #[must_use]
     pub const fn queue_domain(self) -> &'static str {
         match self {
@@ -34,70 +34,72 @@ impl Reads {
         }
     }
 
-    /// Who has read the mail that ends in the queues of this domain, if that is what it is for.
+    /// The kind of processor whose pseudo-queue has this domain, if any.
     pub(crate) fn ending_in(domain: &str) -> Option<Self> {
         [Self::Bounces, Self::Complaints].into_iter().find(|reads| reads.queue_domain() == domain)
     }
 }
 
-/// One section.
+/// The settings of one processor section.
 #[derive(Clone, Debug)]
 pub struct Processor {
-    /// What it looks for.
+    /// The kind of report that the processor parses.
     pub reads: Reads,
     /// `<address-list>`.
     pub(crate) addresses: Addresses,
     /// `deliver-matched-email`.
     pub deliver_matched: bool,
-    /// `deliver-unmatched-email`; without that line the opposite of having `forward_unmatched_to`.
+    /// `deliver-unmatched-email`. If it is not set, true exactly when `forward_unmatched_to` is
+    /// empty.
     pub deliver_unmatched: bool,
     /// `forward-unmatched-to`: complete addresses.
     pub forward_unmatched_to: Vec<String>,
     /// `forward-errors-to`: complete addresses.
     pub forward_errors_to: Vec<String>,
-    /// `<email-patterns>`, for reports of unusual form.
+    /// `<email-patterns>`, for reports in non-standard formats.
     pub patterns: Vec<ReportPattern>,
     /// `log-match-info`.
     pub log_match_info: bool,
 }
 
-/// `body-pattern-file`: an expression whose groups find the facts of a report.
+/// `body-pattern-file`: a regular expression whose named groups capture the fields of a report.
 #[derive(Clone, Debug)]
 pub struct ReportPattern {
-    /// The file that holds it.
+    /// The file that contains the expression.
     pub file: String,
     pub(crate) regex: fancy_regex::Regex,
 }
 
 impl ReportPattern {
-    /// What the groups have found, by their names; none if the expression does not match.
+    /// The text captured by each named group, or `None` if the expression does not match.
     #[must_use]
     pub fn find(&self, text: &str) -> Option<Vec<(&str, String)>> {
-        // One that takes too long has found nothing.
+        // An expression that exceeds its backtracking limit counts as not matching.
         let found = self.regex.captures(text).ok().flatten()?;
         let fact = |name| Some((name, found.name(name)?.as_str().to_owned()));
         Some(self.regex.capture_names().flatten().filter_map(fact).collect())
     }
 }
 
-/// All of them, in file order.
+/// All processors, in file order.
 #[derive(Clone, Debug, Default)]
 pub struct Processors(pub(crate) Vec<Processor>);
 
 impl Processors {
-    /// Is there none?
+    /// Whether no processor is configured.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Those that read mail to this address, in file order.
+    /// The processors that handle mail to this address, in file order.
     pub fn of(&self, local: &str, domain: &str) -> impl Iterator<Item = &Processor> {
         self.0.iter().filter(move |processor| processor.addresses.hold(local, domain))
     }
 
-    /// Would a delivery notice to this address only be read here? Whoever makes one has a row of its
-    /// own about the same delivery.
+    /// Whether a DSN to this address would only be consumed by a local bounce processor. Such a DSN
+    /// is redundant, because the node that generates it already writes an accounting record for the
+    /// same delivery.
     #[must_use]
     pub fn end_notices_to(&self, local: &str, domain: &str) -> bool {
         let mut bounces = self.of(local, domain).filter(|one| one.reads == Reads::Bounces);

@@ -1,18 +1,19 @@
-//! Queues from which nothing is sent. Their names say what becomes of the mail in them; no address has a
-//! domain like theirs.
+//! Pseudo-queues, from which no mail is sent. The queue's domain says what happens to its mail, and
+//! has a form that no real address can have.
 
 use std::fmt;
 
 use super::processors::Reads;
 
-/// What becomes of the mail in such a queue. Mail that a processor has read is in others, see [`Reads`].
+/// The kind of a pseudo-queue. Mail that a bounce or FBL processor has consumed goes to other
+/// pseudo-queues, which `ProcessorKind` names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aside<'a> {
-    /// It bounces: the recipients are in this `<address-list>`.
+    /// The mail bounces because its recipients are in this `<address-list>`.
     Suppressed(&'a str),
-    /// It bounces: what the client gave as recipients are no addresses.
+    /// The mail bounces because the recipients that the client gave are not valid addresses.
     Malformed,
-    /// It waits for its schedule, and goes on in its own queue.
+    /// The mail waits for its scheduled time and then moves to its regular queue.
     Scheduled,
 }
 
@@ -21,7 +22,7 @@ const MALFORMED: &str = "{malformed}";
 const SCHEDULED: &str = "{scheduled}";
 
 impl<'a> Aside<'a> {
-    /// What the domain of a queue says.
+    /// Parses the domain of a queue. Returns `None` if it is not one of these pseudo-queues.
     #[must_use]
     pub fn of(domain: &'a str) -> Option<Self> {
         match domain {
@@ -32,7 +33,7 @@ impl<'a> Aside<'a> {
     }
 }
 
-/// The domain of the queue.
+/// Formats the pseudo-queue's domain.
 impl fmt::Display for Aside<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -43,7 +44,8 @@ impl fmt::Display for Aside<'_> {
     }
 }
 
-/// Is nothing sent from the queues of this domain, whatever is configured?
+/// Whether `domain` belongs to a pseudo-queue, from which no mail is sent regardless of the
+/// configuration.
 #[must_use]
 pub fn sends_nothing(domain: &str) -> bool {
     domain.starts_with('{') && (Reads::ending_in(domain).is_some() || Aside::of(domain).is_some())
@@ -54,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_queue_says_what_becomes_of_its_mail() {
+    fn pseudo_queue_domains_round_trip_and_send_nothing() {
         for aside in [Aside::Suppressed("un}sub"), Aside::Malformed, Aside::Scheduled] {
             let domain = aside.to_string();
             assert_eq!(Aside::of(&domain), Some(aside));

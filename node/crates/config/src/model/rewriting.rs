@@ -1,16 +1,16 @@
-//! `<rewrite-list>`: senders, recipients and authors that mail gets in the place of its own.
+//! `<rewrite-list>`: rewriting of envelope senders and of the domain in the `From` header.
 //!
-//! Addresses are texts here, the empty one is that of notices.
+//! Addresses are plain strings here; the empty string is the null sender that DSNs use.
 
 use convoy_message::address::{needs_no_quotes, unquoted};
 
 use crate::resolve::domains::matches;
 use crate::syntax::network::{DomainPattern, domain_to_ascii, parse_host};
 
-/// A side of an address that a rule says nothing about.
+/// The wildcard for the local part or the domain of an address.
 const ANY: &str = "*";
 
-/// What a rule looks for, or puts in its place. None stands for `*`.
+/// One side of a rule: the pattern to match, or its replacement. `None` stands for `*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Form {
     /// `<>`.
@@ -21,14 +21,14 @@ enum Form {
     },
 }
 
-/// `FROM TO`.
+/// A `mail-from FROM TO` rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rule {
     from: Form,
     to: Form,
 }
 
-/// One list; of each kind of rule the first that fits counts.
+/// One `<rewrite-list>`. For each kind of rule, the first match applies.
 #[derive(Clone, Debug, Default)]
 pub struct RewriteList {
     /// `mail-from`.
@@ -42,7 +42,7 @@ impl Form {
         if text == "<>" {
             return Ok(Self::Null);
         }
-        let wrong = || format!("`{text}` is none of USER@DOMAIN, *@DOMAIN, USER@*, *@* and <>");
+        let wrong = || format!("`{text}` is not one of USER@DOMAIN, *@DOMAIN, USER@*, *@* or <>");
         let (local, domain) = text.rsplit_once('@').ok_or_else(wrong)?;
         let side = |side: &str, is_fit: &dyn Fn(&str) -> bool| match side {
             ANY => Some(None),
@@ -53,7 +53,7 @@ impl Form {
         Ok(Self::Address { local, domain })
     }
 
-    /// Case does not matter.
+    /// Whether the address matches this pattern, ignoring case.
     fn holds(&self, address: &str) -> bool {
         match (self, address.rsplit_once('@')) {
             (Self::Null, _) => address.is_empty(),
@@ -67,7 +67,7 @@ impl Form {
         }
     }
 
-    /// What `*` stands for is taken out of `address`.
+    /// Builds the replacement address, taking the parts marked `*` from `address`.
     fn applied_to(&self, address: &str) -> String {
         let Self::Address { local, domain } = self else { return String::new() };
         let (own_local, own_domain) = address.rsplit_once('@').unwrap_or_default();
@@ -90,36 +90,36 @@ fn is_domain(text: &str) -> bool {
 }
 
 impl Rule {
-    /// Reads both sides of a rule. An error comes with the number of the side that is wrong.
+    /// Parses both sides of a rule. An error includes the index of the invalid side.
     pub(crate) fn parse(from: &str, to: &str) -> Result<Self, (usize, String)> {
         let rule = Self {
             from: Form::parse(from).map_err(|message| (0, message))?,
             to: Form::parse(to).map_err(|message| (1, message))?,
         };
         if !to.is_ascii() {
-            return Err((1, format!("`{to}` has letters that not every server takes")));
+            return Err((1, format!("`{to}` contains non-ASCII characters, which not every server accepts")));
         }
         if rule.from == Form::Null && to.contains(ANY) {
-            return Err((1, format!("`{to}`: there is nothing in <> that `*` could stand for")));
+            return Err((1, format!("`{to}`: <> has no local part or domain for `*` to keep")));
         }
         Ok(rule)
     }
 }
 
-/// What the first rule that fits makes of an address; none if that is the address itself.
+/// Applies the first matching rule to an address. Returns `None` if the address is unchanged.
 fn rewritten(rules: &[Rule], address: &str) -> Option<String> {
     let rule = rules.iter().find(|rule| rule.from.holds(address))?;
     Some(rule.to.applied_to(address)).filter(|new| new != address)
 }
 
 impl RewriteList {
-    /// The envelope sender in the place of this one.
+    /// The rewritten envelope sender, or `None` if it is unchanged.
     #[must_use]
     pub fn sender(&self, sender: &str) -> Option<String> {
         rewritten(&self.senders, sender)
     }
 
-    /// The domain in the place of this one in the `From` header.
+    /// The rewritten domain for the `From` header, or `None` if it is unchanged.
     #[must_use]
     pub fn author_domain(&self, domain: &str) -> Option<&str> {
         let domain = ascii(domain);
@@ -127,7 +127,7 @@ impl RewriteList {
         self.authors.iter().find(fits).map(|(_, new)| new.as_str()).filter(|new| *new != domain)
     }
 
-    /// Does it say anything about the `From` header?
+    /// Whether the list has any `from-domain` rule.
     #[must_use]
     pub const fn has_authors(&self) -> bool {
         !self.authors.is_empty()
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_asterisk_stands_for_is_carried_over() {
+    fn an_asterisk_keeps_the_matched_part() {
         for (from, to, sender, expected) in [
             ("*@a.example", "*@b.example", "x@A.example", Some("x@b.example")),
             ("*@a.example", "*@b.example", "x@sub.a.example", None),
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rule_that_fits_counts() {
+    fn the_first_matching_rule_applies() {
         let list = list(&[
             ("boss@a.example", "boss@a.example"),
             ("*@a.example", "*@b.example"),
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_mean_nothing_are_refused() {
+    fn invalid_rules_are_rejected() {
         for (from, to) in [
             ("a", "b@c.example"),
             ("a@b.example", "c"),

@@ -1,4 +1,4 @@
-//! `<mx-rollup-list>`: domains with the same mail exchangers have one queue, `NAME.rollup`.
+//! MX rollup (`<mx-rollup-list>`): domains with the same MX hosts share one queue, `NAME.rollup`.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -7,10 +7,10 @@ use crate::resolve::domains::{matches, patterns_of};
 use crate::settings::DeliveryType;
 use crate::syntax::network::{DomainPattern, literal_address};
 
-/// How the names of such queues end. No domain of the DNS does.
+/// The suffix of rollup queue names. No DNS domain has it.
 pub(crate) const ENDING: &str = ".rollup";
 
-/// Is this the name of a queue that many domains have together?
+/// Whether `domain` is the name of a rollup queue.
 #[must_use]
 pub fn is_rollup(domain: &str) -> bool {
     domain.ends_with(ENDING)
@@ -23,27 +23,27 @@ pub(crate) struct Line {
     pub(crate) by_ip: bool,
 }
 
-/// What the lines with one name say.
+/// One rollup, combined from all `mx` lines with its name.
 #[derive(Clone, Debug)]
 pub struct Rollup {
-    /// The domain of its queues.
+    /// The rollup's name, which is the domain of its queues.
     pub name: String,
-    /// Hosts with the same address are the same, whatever they are called: `rollup-by-ip`.
+    /// `rollup-by-ip`: hosts with the same IP address count as one host, regardless of their names.
     pub by_ip: bool,
-    /// Exchangers that a domain must have, all of them.
+    /// The MX hosts that a domain must all have.
     named: Vec<String>,
-    /// Any others fit one of these.
+    /// The patterns that the domain's other MX hosts must match.
     patterns: Vec<DomainPattern>,
 }
 
 impl Rollup {
-    /// Do all of its domains have the same exchangers?
+    /// Whether all domains of the rollup have the same MX hosts.
     #[must_use]
     pub const fn has_same_hosts(&self) -> bool {
         self.patterns.is_empty()
     }
 
-    /// Does a domain with these exchangers of lowest preference belong to it?
+    /// Whether a domain with these most preferred MX hosts belongs to the rollup.
     fn takes(&self, exchangers: &[&str]) -> bool {
         let fits = |host: &&str| {
             self.named.iter().any(|named| named == host)
@@ -54,12 +54,12 @@ impl Rollup {
     }
 }
 
-/// All lists.
+/// All rollups of the configuration.
 #[derive(Clone, Debug, Default)]
 pub struct Rollups {
-    /// In the order in which they are named first.
+    /// The rollups, in order of first appearance.
     all: Vec<Rollup>,
-    /// Which of them have a line with this pattern.
+    /// For each pattern, the indices of the rollups that use it.
     by_pattern: HashMap<DomainPattern, BTreeSet<usize>>,
 }
 
@@ -87,14 +87,13 @@ impl Rollups {
         rollups
     }
 
-    /// Is there no list, or nothing in it?
+    /// Whether no rollup is configured.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// The rollup of a domain with these exchangers of lowest preference, in lower case: the first
-    /// that fits.
+    /// The first rollup that matches a domain with these most preferred MX hosts (lower case).
     #[must_use]
     pub fn of(&self, exchangers: &[&str]) -> Option<&Rollup> {
         let patterns = exchangers.iter().flat_map(|host| patterns_of(host));
@@ -104,7 +103,7 @@ impl Rollups {
         near.into_iter().map(|place| &self.all[place]).find(|rollup| rollup.takes(exchangers))
     }
 
-    /// The one of this name.
+    /// Looks up a rollup by name.
     #[must_use]
     pub fn named(&self, name: &str) -> Option<&Rollup> {
         self.all.iter().find(|rollup| rollup.name == name)
@@ -112,7 +111,7 @@ impl Rollups {
 }
 
 impl Config {
-    /// Do a queue's mail exchangers decide whether its mail goes into that of a rollup?
+    /// Whether the queue's mail may move to a rollup queue, depending on the domain's MX hosts.
     #[must_use]
     pub fn may_roll_up(&self, domain: &str, vmta: &str) -> bool {
         if self.rollups.is_empty() || is_rollup(domain) || literal_address(domain).is_some() {
@@ -124,8 +123,9 @@ impl Config {
             && settings.delivery_type == DeliveryType::Smtp
     }
 
-    /// Does each message of a queue go to the exchangers of its own domain? With `smtp-hosts` and no
-    /// list, the name of a rollup is one like any other.
+    /// Whether this is a shared queue, in which each message goes to the MX hosts of its own
+    /// domain. A rollup name that has `smtp-hosts` is an ordinary queue if no rollup list is
+    /// configured.
     #[must_use]
     pub fn is_shared(&self, domain: &str, vmta: &str) -> bool {
         is_rollup(domain)
@@ -146,7 +146,7 @@ mod tests {
         mx mx.both.example both.rollup\n mx *.both.example both.rollup\n</mx-rollup-list>\n";
 
     #[test]
-    fn a_rollup_has_all_that_are_named_and_fits_all_that_there_are() {
+    fn a_domain_needs_all_named_mx_hosts_and_must_match_the_patterns() {
         let config = Config::from_text(LIST).unwrap();
         for (exchangers, expected) in [
             ("mx1.domain.example mx2.domain.example", Some("domain.rollup")),
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn domains_with_a_route_of_their_own_stay_where_they_are() {
+    fn domains_with_their_own_route_are_not_rolled_up() {
         let sections = "<domain own.example>\n disable-mx-rollup yes\n</domain>\n\
             <domain routed.example>\n smtp-hosts mx.example\n</domain>\n\
             <domain gone.example>\n type discard\n</domain>\n\
@@ -191,7 +191,7 @@ mod tests {
         assert!(!config.is_shared("x.example", DEFAULT_VMTA));
         let config = Config::from_text(sections).unwrap();
         assert!(!config.may_roll_up("x.example", DEFAULT_VMTA));
-        assert!(!config.is_shared("routed.rollup", DEFAULT_VMTA), "it has hosts of its own");
-        assert!(config.is_shared("mail.rollup", DEFAULT_VMTA), "its list may have gone");
+        assert!(!config.is_shared("routed.rollup", DEFAULT_VMTA), "the queue has its own smtp-hosts");
+        assert!(config.is_shared("mail.rollup", DEFAULT_VMTA), "its rollup list may have been removed");
     }
 }

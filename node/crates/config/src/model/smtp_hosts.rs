@@ -1,9 +1,10 @@
-//! `smtp-hosts`: hosts to use in place of those of the DNS.
+//! `smtp-hosts`: a static route that replaces the MX lookup.
 
 use crate::settings::{RouteHost, RouteTarget};
 use crate::syntax::network::{literal_address, parse_host};
 
-/// Reads `a,b;c`: semicolons between levels of preference, commas between equals.
+/// Parses `a,b;c`. Semicolons separate preference levels, and commas separate hosts of equal
+/// preference.
 pub(crate) fn parse_smtp_hosts(text: &str) -> Result<Vec<Vec<RouteHost>>, String> {
     if text.trim().is_empty() {
         return Ok(Vec::new());
@@ -13,7 +14,8 @@ pub(crate) fn parse_smtp_hosts(text: &str) -> Result<Vec<Vec<RouteHost>>, String
         .collect()
 }
 
-/// `host`, `host:port`, `[ip]`, `[IPv6:...]:port`, `1.2.3.4`, `lookup-mx:domain`.
+/// Parses one host: `host`, `host:port`, `[ip]`, `[IPv6:...]:port`, `1.2.3.4` or
+/// `lookup-mx:domain`.
 fn parse_host_entry(text: &str) -> Result<RouteHost, String> {
     let wrong = || {
         let forms = "HOST, HOST:PORT, [IP], [IPv6:IP] or lookup-mx:DOMAIN";
@@ -37,7 +39,7 @@ fn parse_host_entry(text: &str) -> Result<RouteHost, String> {
     Ok(RouteHost { target, port })
 }
 
-/// The name and the port behind it. Colons between brackets belong to the name.
+/// Splits off an optional trailing port. Colons inside brackets belong to the name.
 fn split_port(text: &str) -> Option<(&str, Option<u16>)> {
     let bracket = text.rfind(']').map_or(0, |at| at + 1);
     match text[bracket..].rsplit_once(':') {
@@ -55,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_have_levels_and_ports() {
+    fn parses_preference_levels_and_ports() {
         let host = |name: &str, port| RouteHost { target: RouteTarget::Host(name.into()), port };
         let ip =
             |ip: &str, port| RouteHost { target: RouteTarget::Address(ip.parse().unwrap()), port };

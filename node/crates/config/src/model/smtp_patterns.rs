@@ -1,4 +1,5 @@
-//! `<smtp-pattern-list>`: what replies of other servers cause. The first rule that matches counts.
+//! `<smtp-pattern-list>`: actions triggered by the replies of remote servers. The first matching
+//! rule applies.
 
 use std::time::Duration;
 
@@ -7,21 +8,21 @@ use convoy_base::clock::Timestamp;
 use crate::syntax::regex_set::Patterns;
 use crate::syntax::value;
 
-/// How long something lasts that a reply began.
+/// How long a state that a reply triggered (back-off mode or a disabled source address) lasts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Lasting {
-    /// As long as the settings of the domain say.
+    /// For the time in the domain's settings.
     #[default]
     Configured,
-    /// Until somebody ends it.
+    /// Until it is ended explicitly.
     Endless,
-    /// For this time.
+    /// For the given time.
     For(Duration),
 }
 
 impl Lasting {
-    /// When it ends, if it began at `since`. `configured` is the time in the settings of the
-    /// domain; none for never.
+    /// The end time of a state that began at `since`, or `None` if it has none. `configured` is the
+    /// time in the domain's settings, where `None` means never.
     #[must_use]
     pub fn end(self, since: Timestamp, configured: Option<Duration>) -> Option<Timestamp> {
         let time = match self {
@@ -42,10 +43,10 @@ pub enum ModeAction {
     Backoff(Lasting),
 }
 
-/// What is done with the queue, or the host, that a reply came from.
+/// The action on the queue or host that a reply came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Course {
-    /// `skip-mx`: the host is left, whatever it said of a recipient, and the next one is tried.
+    /// `skip-mx`: abandon the host, regardless of its replies to recipients, and try the next one.
     SkipMx,
     /// `defer-queue`: the whole queue waits as after a failed attempt.
     DeferQueue,
@@ -53,14 +54,14 @@ pub enum Course {
     BounceQueue,
 }
 
-/// All that a rule asks for.
+/// All actions of one rule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Actions {
     /// A change of mode.
     pub mode: Option<ModeAction>,
-    /// What becomes of the session and its queue.
+    /// The action on the session and its queue.
     pub course: Option<Course>,
-    /// `bounce-rcpt`: a recipient that is refused for now bounces.
+    /// `bounce-rcpt`: bounce a recipient that was deferred with a 4xx reply.
     pub bounce_rcpt: bool,
     /// `disable-source-ip`, with `reenable-after` if it is given.
     pub disable_source: Option<Lasting>,
@@ -71,7 +72,7 @@ pub struct Actions {
 pub struct ReplyRule {
     /// The pattern as it is written, without its slashes.
     pub pattern: String,
-    /// What it causes.
+    /// The actions to take on a match.
     pub actions: Actions,
 }
 
@@ -87,7 +88,7 @@ const ACTIONS: &str = "mode=normal, mode=backoff, backoff-to-normal-after=TIME, 
      bounce-queue, bounce-rcpt, disable-source-ip, reenable-after=TIME, defer-queue";
 
 impl ReplyPatterns {
-    /// A list out of patterns that compile.
+    /// Builds a list from rules whose patterns are valid.
     pub(crate) fn new(name: &str, rules: Vec<ReplyRule>) -> Self {
         let patterns = Patterns::new(rules.iter().map(|rule| rule.pattern.as_str()).enumerate());
         Self { name: name.to_owned(), rules, patterns }
@@ -99,14 +100,15 @@ impl ReplyPatterns {
         &self.name
     }
 
-    /// The first rule that matches a reply: its code, a blank, and its text, lines joined by blanks.
+    /// The first rule that matches a reply. `reply` is the code, a space and the text, with
+    /// multiple lines joined by spaces.
     #[must_use]
     pub fn find(&self, reply: &str) -> Option<&ReplyRule> {
         self.patterns.first(reply).map(|number| &self.rules[number])
     }
 }
 
-/// What is wrong with a list of actions: where, and what.
+/// An error in a list of actions: the offending word and a message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Wrong {
     pub(crate) word: String,
@@ -132,7 +134,7 @@ pub(crate) fn parse_actions(text: &str) -> Result<Actions, Wrong> {
             ("backoff-to-normal-after", Some(time)) => match &mut actions.mode {
                 Some(ModeAction::Backoff(lasting)) => set_time(lasting, word, time)?,
                 Some(ModeAction::Normal) | None => {
-                    return Err(Wrong::new(word, "backoff-to-normal-after follows mode=backoff"));
+                    return Err(Wrong::new(word, "backoff-to-normal-after is valid only if it follows mode=backoff"));
                 }
             },
             ("skip-mx", None) => add_course(&mut actions, word, Course::SkipMx)?,
@@ -142,7 +144,7 @@ pub(crate) fn parse_actions(text: &str) -> Result<Actions, Wrong> {
             ("disable-source-ip", None) => _ = actions.disable_source.get_or_insert_default(),
             ("reenable-after", Some(time)) => match &mut actions.disable_source {
                 Some(lasting) => set_time(lasting, word, time)?,
-                None => return Err(Wrong::new(word, "reenable-after follows disable-source-ip")),
+                None => return Err(Wrong::new(word, "reenable-after is valid only if it follows disable-source-ip")),
             },
             _ => return Err(Wrong::new(word, format!("`{word}` is not one of {ACTIONS}"))),
         }
@@ -157,13 +159,14 @@ fn add_mode(actions: &mut Actions, word: &str, value: &str) -> Result<(), Wrong>
         _ => return Err(Wrong::new(word, format!("`{value}` is not normal or backoff"))),
     };
     if actions.mode.is_some_and(|earlier| earlier != mode) {
-        return Err(Wrong::new(word, "a rule has one mode"));
+        return Err(Wrong::new(word, "a rule may set only one mode"));
     }
     actions.mode = Some(mode);
     Ok(())
 }
 
-/// Of two that go together the one that reaches further counts.
+/// Adds a queue action. Of two compatible actions, the stronger one wins: `bounce-queue`, then
+/// `defer-queue`, then `skip-mx`.
 fn add_course(actions: &mut Actions, word: &str, course: Course) -> Result<(), Wrong> {
     actions.course = match (actions.course, course) {
         (Some(Course::SkipMx), Course::BounceQueue)
@@ -196,7 +199,7 @@ mod tests {
     const HOUR: Lasting = Lasting::For(Duration::from_secs(3600));
 
     #[test]
-    fn actions_are_read_in_any_sensible_combination() {
+    fn parses_valid_action_combinations() {
         let none = Actions::default();
         let mode = |mode| Actions { mode: Some(mode), ..none };
         let course = |course| Actions { course: Some(course), ..none };
@@ -224,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn actions_that_make_no_sense_are_named() {
+    fn errors_name_the_invalid_action() {
         for (text, word, message) in [
             ("", "", "is not one of"),
             ("mode=slow", "mode=slow", "not normal or backoff"),
@@ -259,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_comes_from_the_action_or_from_the_settings() {
+    fn end_time_comes_from_the_action_or_the_domain_settings() {
         let since = Timestamp(1000);
         let second = Some(Duration::from_secs(1));
         for (lasting, configured, end) in [

@@ -1,8 +1,8 @@
-//! Key exchange groups of TLS, by name.
+//! TLS key exchange groups and their names.
 
 use std::fmt;
 
-/// A group. The first two are hybrids with ML-KEM, which a quantum computer does not break.
+/// A key exchange group. The first two are post-quantum hybrids with ML-KEM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum KeyGroup {
     X25519MlKem768,
@@ -13,7 +13,7 @@ pub enum KeyGroup {
 }
 
 impl KeyGroup {
-    /// All of them.
+    /// All supported groups.
     pub const ALL: [Self; 5] = [
         Self::X25519MlKem768,
         Self::Secp256r1MlKem768,
@@ -34,7 +34,7 @@ impl KeyGroup {
         }
     }
 
-    /// The group with this name, in any case; curves have several names.
+    /// Looks up a group by name, ignoring case. Some curves have several names.
     #[must_use]
     pub fn find(name: &str) -> Option<Self> {
         let other_names = [
@@ -46,19 +46,19 @@ impl KeyGroup {
         known.into_iter().find(|(n, _)| n.eq_ignore_ascii_case(name)).map(|(_, group)| group)
     }
 
-    /// Reads names separated by colons, in order of preference.
+    /// Parses group names separated by colons, in order of preference.
     ///
     /// # Errors
-    /// What is wrong with the list.
+    /// Fails if a name is unknown or repeated.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, String> {
         let mut groups = Vec::new();
         for name in text.split(':') {
             let Some(group) = Self::find(name) else {
                 let known: Vec<_> = Self::ALL.iter().map(|group| group.name()).collect();
-                return Err(format!("`{name}` is no group; there are {}", known.join(", ")));
+                return Err(format!("`{name}` is not a key exchange group; the groups are {}", known.join(", ")));
             };
             if groups.contains(&group) {
-                return Err(format!("`{name}` is there twice"));
+                return Err(format!("`{name}` is listed twice"));
             }
             groups.push(group);
         }
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_keep_their_order_and_know_all_names() {
+    fn lists_keep_their_order_and_accept_every_name() {
         let check = |text: &str, expected: &[KeyGroup]| {
             assert_eq!(KeyGroup::parse_list(text).as_deref(), Ok(expected), "{text}");
         };
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_group_is_named() {
+    fn errors_name_the_unknown_or_repeated_group() {
         for (text, word) in [("", "``"), ("X448", "X448"), ("X25519:x25519", "twice")] {
             let error = KeyGroup::parse_list(text).unwrap_err();
             assert!(error.contains(word), "{error}");

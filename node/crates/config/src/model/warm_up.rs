@@ -1,4 +1,5 @@
-//! `max-cold-virtual-mta-msg`: how many messages go by a cold virtual MTA on each day.
+//! The warm-up schedule of `max-cold-virtual-mta-msg`: how many messages a cold virtual MTA sends
+//! on each day.
 
 use convoy_base::DAYS_MAX;
 
@@ -6,7 +7,7 @@ use convoy_base::DAYS_MAX;
 pub(crate) fn parse_schedule(text: &str) -> Result<Vec<u64>, String> {
     let days: Vec<&str> = text.split(',').map(str::trim).collect();
     if days.len() > DAYS_MAX {
-        return Err(format!("a schedule of more than {DAYS_MAX} days"));
+        return Err(format!("the schedule has more than {DAYS_MAX} days"));
     }
     days.into_iter().map(day).collect()
 }
@@ -15,7 +16,7 @@ fn day(text: &str) -> Result<u64, String> {
     let (number, unit) = text.split_once('/').unwrap_or((text, "d"));
     let is_day = unit.eq_ignore_ascii_case("d") || unit.eq_ignore_ascii_case("day");
     let number = number.parse().ok().filter(|_| is_day);
-    number.ok_or_else(|| format!("`{text}` is no number of messages a day: write 100/d"))
+    number.ok_or_else(|| format!("`{text}` is not a number of messages per day: for example, write 100/d"))
 }
 
 #[cfg(test)]
@@ -23,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_day_has_a_number() {
+    fn parses_one_quota_per_day_and_rejects_other_periods() {
         for (text, expected) in [
             ("0/d", &[0][..]),
             ("1000/day", &[1000]),

@@ -1,4 +1,4 @@
-//! Names of zones (`cluster-zone`).
+//! Validation of failure zone names (`cluster-zone`).
 
 /// The longest name, which is also the longest value of a Kubernetes label.
 const MAX_LENGTH: usize = 63;
@@ -8,7 +8,7 @@ const MAX_LENGTH: usize = 63;
 ///
 /// # Errors
 ///
-/// When the name is empty or too long, or has other characters than letters, digits and `.-_`.
+/// Fails if the name is empty or too long, or has characters other than letters, digits and `.-_`.
 pub fn parse(name: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
     if (1..=MAX_LENGTH).contains(&name.len()) && name.chars().all(is_allowed) {

@@ -1,4 +1,4 @@
-//! From checked sections to the typed, effective settings.
+//! Builds the typed, effective settings from the type-checked sections.
 
 mod acct_file;
 mod api;
@@ -54,8 +54,8 @@ use crate::syntax::network::{DomainPattern, domain_to_ascii, parse_network};
 use crate::syntax::position::Text;
 use crate::syntax::value::{self, Value};
 
-/// Builds a configuration out of the top level's content. What cannot be built is left out and
-/// reported.
+/// Builds a configuration from the top-level section. Items that cannot be built are reported and
+/// omitted.
 pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnostics) -> Config {
     let macros = Macros::define(&root.macros, diagnostics);
     let global = Settings::new(root.settings.iter().cloned());
@@ -119,7 +119,8 @@ fn sections(of: &Checked, scope: Scope) -> impl Iterator<Item = &Checked> {
     of.sections.iter().filter(move |section| section.scope == scope)
 }
 
-/// The sections with this tag, those with the same name merged, in the order of their first.
+/// The sections with this tag, in order of first appearance. Sections that have the same name are
+/// merged.
 fn merged(root: &Checked, scope: Scope) -> Vec<(&Checked, Settings)> {
     let mut all: Vec<(&Checked, Settings)> = Vec::new();
     let mut places: HashMap<&str, usize> = HashMap::new();
@@ -160,7 +161,7 @@ fn levels(
     levels
 }
 
-/// All sections of a name, in file order.
+/// The sections with this tag, grouped by name. Each group is in file order.
 fn by_name(root: &Checked, scope: Scope) -> HashMap<&str, Vec<&Checked>> {
     let mut names: HashMap<_, Vec<_>> = HashMap::new();
     for section in sections(root, scope) {
@@ -172,14 +173,15 @@ fn by_name(root: &Checked, scope: Scope) -> HashMap<&str, Vec<&Checked>> {
 /// The domain of `<domain local>`.
 const LOCAL: &str = "local";
 
-/// What the argument of `<domain>` stands for.
+/// Expands the argument of `<domain>` into domain patterns.
 struct Patterns<'a> {
     macros: &'a Macros,
     local_names: &'a [String],
 }
 
 impl Patterns<'_> {
-    /// The patterns, and whether they were written out.
+    /// Returns the patterns, and whether they were written explicitly rather than through a macro
+    /// or `local`.
     fn of(&self, argument: &Text) -> Result<(Vec<DomainPattern>, bool), Diagnostic> {
         let mut patterns = self.macros.patterns(argument)?;
         let is_local = patterns == [DomainPattern::Exact(LOCAL.to_owned())];
@@ -207,7 +209,8 @@ fn domain_table<'a>(
     table
 }
 
-/// A source whose name begins like an address is about a network.
+/// Builds the table of `<source>` sections. A section whose name parses as a network matches
+/// clients by address.
 fn sources(global: &Settings, root: &Checked) -> SourceTable {
     let always = global.all("always-allow-relaying").iter().cloned();
     let mut table = SourceTable::new(Settings::new(always));
@@ -234,7 +237,8 @@ fn relay(
     relay
 }
 
-/// Lines with domains, and lines with an address or an expression.
+/// Builds an address set from directives that give domains and directives that give an address or a
+/// regular expression.
 fn address_set(
     domains: &[Setting],
     addresses: &[Setting],
@@ -258,7 +262,7 @@ fn address_set(
     set
 }
 
-/// The list of the configuration takes the place of the built-in one.
+/// The bounce category patterns. A configured list replaces the built-in one.
 fn categories(root: &Checked) -> Arc<BounceCategories> {
     let mut given = sections(root, Scope::BounceCategoryPatterns).peekable();
     if given.peek().is_none() {
@@ -267,7 +271,8 @@ fn categories(root: &Checked) -> Arc<BounceCategories> {
     Arc::new(BounceCategories::new(given.flat_map(|s| s.categories.iter().cloned()).collect()))
 }
 
-/// Lists of the same name are one list, as are other sections.
+/// Builds the `<smtp-pattern-list>` sections. Like other sections, lists with the same name are
+/// merged.
 fn reply_patterns(
     root: &Checked,
     diagnostics: &mut Diagnostics,
@@ -289,8 +294,8 @@ fn reply_patterns(
     lists.into_iter().map(list).collect()
 }
 
-/// Headers that records must carry: those named as columns, those mapped to fields, and those that `*`
-/// stands for.
+/// The message headers that each type of accounting record needs: headers named as columns, headers
+/// mapped to fields, and headers included by `*`.
 fn headers(files: &[AcctFile]) -> HashMap<RecordType, Vec<String>> {
     let mut headers: HashMap<RecordType, Vec<String>> = HashMap::new();
     let mut add = |kind, name: &str| {
@@ -321,7 +326,7 @@ fn headers(files: &[AcctFile]) -> HashMap<RecordType, Vec<String>> {
     headers
 }
 
-/// Fields of complaint reports that records must carry.
+/// The fields of FBL (ARF) reports that accounting records need.
 fn report_fields(files: &[AcctFile]) -> Vec<String> {
     let columns = files.iter().flat_map(|file| &file.records).flat_map(|columns| &columns.fields);
     let mut names: Vec<_> = columns
@@ -367,7 +372,7 @@ fn cipher_positions(section: &Checked) -> Vec<CipherReference> {
     lists
 }
 
-/// A view of one section alone.
+/// A view of a single section, without inherited settings.
 fn view(scope: Scope, settings: &Settings) -> View<'_> {
     View::new(scope, vec![settings])
 }

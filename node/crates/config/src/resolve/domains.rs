@@ -1,4 +1,4 @@
-//! `<domain>` sections of one level and which of them are about a domain.
+//! Matching of a domain against the `<domain>` sections of one level: global, virtual MTA or pool.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -8,11 +8,11 @@ use ipnet::IpNet;
 use super::precedence::Settings;
 use crate::syntax::network::{DomainPattern, holds, literal_address};
 
-/// The sections of one level (the global one, a virtual MTA's, a pool's) by pattern.
+/// The `<domain>` sections of one level (global, virtual MTA or pool), indexed by pattern.
 #[derive(Clone, Default)]
 pub(crate) struct DomainTable {
     entries: Vec<Entry>,
-    /// Indices into `entries` by pattern, the one that wins first.
+    /// Indices into `entries` by pattern, highest precedence first.
     by_pattern: HashMap<DomainPattern, Vec<u32>>,
     /// Patterns of address literals, the longest prefix first.
     literals: Vec<IpNet>,
@@ -21,14 +21,14 @@ pub(crate) struct DomainTable {
 #[derive(Clone)]
 struct Entry {
     settings: Settings,
-    /// Was the pattern written out, not expanded from a macro?
+    /// Whether the pattern was written explicitly rather than expanded from a macro.
     explicit: bool,
 }
 
 impl DomainTable {
     /// Adds a section. Sections are added in file order.
     pub(crate) fn add(&mut self, patterns: Vec<DomainPattern>, explicit: bool, settings: Settings) {
-        let index = u32::try_from(self.entries.len()).expect("files have fewer lines");
+        let index = u32::try_from(self.entries.len()).expect("a configuration has fewer than 2^32 sections");
         self.entries.push(Entry { settings, explicit });
         for pattern in patterns {
             if let DomainPattern::Literal(net) = &pattern
@@ -44,17 +44,17 @@ impl DomainTable {
         }
     }
 
-    /// Is there no section at all?
+    /// Whether the table has no sections.
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Does any section set this directive?
+    /// Whether any section sets this directive.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.entries.iter().any(|entry| !entry.settings.all(name).is_empty())
     }
 
-    /// Every pattern that some section has.
+    /// All patterns of the table's sections.
     pub(crate) fn patterns(&self) -> impl Iterator<Item = &DomainPattern> {
         self.by_pattern.keys()
     }
@@ -63,7 +63,7 @@ impl DomainTable {
         &self.entries[index as usize].settings
     }
 
-    /// Indices of the sections about this domain, the one that wins first.
+    /// Indices of the sections that match this domain, highest precedence first.
     pub(crate) fn matching(&self, domain: &str) -> Vec<u32> {
         if self.entries.is_empty() {
             return Vec::new();
@@ -84,8 +84,8 @@ impl DomainTable {
     }
 }
 
-/// The patterns with a name that a domain matches, from the most specific to the most general:
-/// itself, `[*.]itself`, then for each parent `[*.]parent` and `*.parent`.
+/// The name patterns that match a domain, from most specific to most general: the domain,
+/// `[*.]domain`, then `[*.]parent` and `*.parent` for each parent.
 pub(crate) fn patterns_of(domain: &str) -> Vec<DomainPattern> {
     let mut patterns =
         vec![DomainPattern::Exact(domain.to_owned()), DomainPattern::Within(domain.to_owned())];
@@ -98,7 +98,7 @@ pub(crate) fn patterns_of(domain: &str) -> Vec<DomainPattern> {
     patterns
 }
 
-/// Does one pattern match a domain (lower case, DNS form)?
+/// Whether the pattern matches a domain (lower case, ASCII form).
 pub(crate) fn matches(pattern: &DomainPattern, domain: &str) -> bool {
     let below = |base: &str| domain.strip_suffix(base).is_some_and(|head| head.ends_with('.'));
     match pattern {

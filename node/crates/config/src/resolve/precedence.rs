@@ -1,5 +1,5 @@
-//! Which value wins: settings of sections in layers, from the most specific to the most general,
-//! and the table's default below them all.
+//! Precedence of settings. Sections are layered from the most specific to the most general, with
+//! the directive table's default as the last layer.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -13,8 +13,8 @@ use crate::schema::table;
 use crate::settings::Rate;
 use crate::syntax::value::Value;
 
-/// What one section sets, by present name. A directive that repeats has several settings; of any
-/// other the last one is kept.
+/// The settings of one section, by canonical directive name. A repeatable directive keeps all its
+/// settings; any other keeps only the last.
 #[derive(Clone, Default)]
 pub(crate) struct Settings {
     by_name: HashMap<&'static str, Vec<Setting>>,
@@ -27,7 +27,7 @@ impl Settings {
         all
     }
 
-    /// Adds the settings of a section with the same tag that stands further below.
+    /// Adds the settings of a later section with the same tag.
     pub(crate) fn extend(&mut self, settings: impl IntoIterator<Item = Setting>) {
         for setting in settings {
             let list = self.by_name.entry(setting.row.name).or_default();
@@ -44,7 +44,7 @@ impl Settings {
     }
 }
 
-/// Layers of settings that are looked through in order.
+/// Layers of settings that are searched in order of precedence.
 #[derive(Clone)]
 pub(crate) struct View<'a> {
     scope: Scope,
@@ -52,7 +52,7 @@ pub(crate) struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    /// `layers` begins with the one that wins; defaults are those of `scope`.
+    /// `layers` starts with the highest precedence. Defaults come from `scope`.
     pub(crate) fn new(scope: Scope, layers: Vec<&'a Settings>) -> Self {
         Self { scope, layers }
     }
@@ -63,13 +63,13 @@ impl<'a> View<'a> {
         found.unwrap_or(&[])
     }
 
-    /// The setting that wins.
+    /// The effective setting of a directive.
     pub(crate) fn last(&self, name: &str) -> Option<&'a Setting> {
         self.all(name).last()
     }
 
-    /// The first value of the setting that wins, else of the default. None if it is `""` or if
-    /// there is no default.
+    /// The first value of the effective setting, or else of the default. `None` if the value is
+    /// `""` or there is no default.
     pub(crate) fn value(&self, name: &str) -> Option<&'a Value> {
         let value = match self.last(name) {
             Some(setting) => setting.values.first(),
@@ -86,7 +86,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// A count; none is unlimited, and so is 0.
+    /// Reads a limit. `None` means unlimited, which is also the meaning of 0.
     pub(crate) fn limit(&self, name: &str) -> Option<u32> {
         match self.value(name) {
             Some(Value::Integer(n)) if *n > 0 => Some(u32::try_from(*n).unwrap_or(u32::MAX)),
@@ -94,7 +94,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// A number; 0 if it has no value.
+    /// Reads a number; 0 if the directive has no value.
     pub(crate) fn number(&self, name: &str) -> u32 {
         match self.value(name) {
             Some(Value::Integer(n)) => u32::try_from(*n).unwrap_or(u32::MAX),
@@ -103,7 +103,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// A size in bytes; none is unlimited, and so is 0.
+    /// Reads a size in bytes. `None` means unlimited, which is also the meaning of 0.
     pub(crate) fn size_bytes(&self, name: &str) -> Option<u64> {
         match self.value(name) {
             Some(Value::Size(n)) if *n > 0 => Some(*n),
@@ -111,7 +111,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// A time; none is never.
+    /// Reads a duration. `None` means never.
     pub(crate) fn time_or_never(&self, name: &str) -> Option<Duration> {
         match self.value(name) {
             Some(Value::Time(time)) => Some(*time),
@@ -123,7 +123,7 @@ impl<'a> View<'a> {
         self.time_or_never(name).unwrap_or_default()
     }
 
-    /// Times, at least one.
+    /// Reads a list of durations, which is never empty.
     pub(crate) fn times(&self, name: &str) -> Vec<Duration> {
         match self.value(name) {
             Some(Value::Times(times)) => times.clone(),
@@ -138,7 +138,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Bytes per period; none is unlimited.
+    /// Reads a rate in bytes per period. `None` means unlimited.
     pub(crate) fn data_rate(&self, name: &str) -> Option<Rate> {
         match self.value(name) {
             Some(Value::DataRate(rate)) => *rate,
@@ -146,8 +146,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Values behind networks, in file order; none is unlimited. `read` gives none of a value that
-    /// sets no limit.
+    /// Reads `NETWORK VALUE` directives in file order. `read` returns `None` for a value that means
+    /// unlimited.
     pub(crate) fn per_source<T>(
         &self,
         name: &str,
@@ -171,7 +171,7 @@ impl<'a> View<'a> {
         self.text(name).map(PathBuf::from)
     }
 
-    /// A list; empty if it has no value.
+    /// Reads a list; empty if the directive has no value.
     pub(crate) fn list(&self, name: &str) -> Vec<String> {
         match self.value(name) {
             Some(Value::List(list)) => list.clone(),
@@ -179,7 +179,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The first values of a directive that repeats.
+    /// The first argument of each occurrence of a repeatable directive.
     pub(crate) fn texts(&self, name: &str) -> Vec<String> {
         self.all(name).iter().filter_map(|s| s.text(0)).map(str::to_owned).collect()
     }

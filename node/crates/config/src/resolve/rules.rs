@@ -1,4 +1,4 @@
-//! The settings of sections in the form in which lookups need them.
+//! Section settings, indexed and cached for lookups by queue and by client.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -17,38 +17,40 @@ use crate::schema::directive::Scope;
 use crate::settings::{DomainSettings, SourceSettings};
 use crate::syntax::network::{DomainPattern, domain_to_ascii, holds};
 
-/// Different combinations of `<domain>` sections whose outcome is kept, and as many of `<source>`.
+/// The maximum number of cached combinations of `<domain>` sections, and likewise of `<source>`
+/// sections.
 const MAX_CACHED: usize = 4_096;
 
-/// What the questions in `lookup.rs` are answered from.
+/// The tables behind the lookup methods of `Config`.
 #[derive(Clone)]
 pub(crate) struct Rules {
     pub(crate) domains: Levels,
-    /// Mail of some domain goes by the queue of another one: `queue-to`.
+    /// Whether any `<domain>` section sets `queue-to`.
     pub(crate) has_redirections: bool,
-    /// Some virtual MTA warms others up.
+    /// Whether any virtual MTA has a cold virtual MTA to warm up.
     pub(crate) warms_up: bool,
     pub(crate) sources: SourceTable,
-    /// For which recipients anyone may leave mail here: `relay-domain`, `relay-address`, the local
-    /// names, and what is read here.
+    /// The recipients for which any client may send mail: `relay-domain`, `relay-address`, this
+    /// host's names, and the addresses of processors.
     pub(crate) relay: Addresses,
-    /// Queues of mail that ends once it was read, by what it was read for.
+    /// The settings of the pseudo-queues for processed bounces and, below, for processed
+    /// complaints.
     pub(crate) bounces_read: Arc<DomainSettings>,
     pub(crate) complaints_read: Arc<DomainSettings>,
-    /// Other queues from which nothing is sent.
+    /// The settings of the other pseudo-queues.
     pub(crate) aside: Arc<DomainSettings>,
     /// `<address-list>` sections with a name.
     pub(crate) address_lists: HashMap<String, Addresses>,
-    /// Some virtual MTA adds header lines out of a file.
+    /// Whether any virtual MTA adds headers with `include-headers-from`.
     pub(crate) includes_headers: bool,
     pub(crate) categories: Arc<BounceCategories>,
     /// Headers that accounting files name, by record type.
     pub(crate) headers: HashMap<RecordType, Vec<String>>,
-    /// Fields of complaint reports that accounting files name.
+    /// The FBL (ARF) report fields that accounting files name.
     pub(crate) report_fields: Vec<String>,
 }
 
-/// Says nothing: settings may hold passwords.
+/// Prints no fields, because settings may contain passwords.
 impl fmt::Debug for Rules {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Rules").finish_non_exhaustive()
@@ -61,35 +63,36 @@ pub(crate) struct Levels {
     pub(crate) global: DomainTable,
     pub(crate) vmtas: HashMap<String, DomainTable>,
     pub(crate) pools: HashMap<String, DomainTable>,
-    /// The pool with `<domain>` sections in which a virtual MTA is.
+    /// For each virtual MTA, the pool from which it inherits `<domain>` sections.
     pub(crate) pool_of: HashMap<String, String>,
-    /// Outcomes by the sections that took part. They depend on nothing else.
+    /// Resolved settings, keyed by the matching sections, which determine them completely.
     cache: Arc<Mutex<HashMap<CacheKey, Arc<DomainSettings>>>>,
 }
 
-/// Virtual MTA, if it or its pool has sections, and the sections of each level.
+/// The virtual MTA (only if it or its pool has `<domain>` sections), and the indices of the
+/// matching sections at each level.
 type CacheKey = (Option<String>, [Vec<u32>; 3]);
 
 impl Levels {
-    /// Levels of which only the global one has sections.
+    /// Creates the levels with only global sections.
     pub(crate) fn new(global: DomainTable) -> Self {
         let [vmtas, pools] = Default::default();
         Self { global, vmtas, pools, pool_of: HashMap::new(), cache: Arc::default() }
     }
 
-    /// Virtual MTA, pool, global: what each level has for a virtual MTA.
+    /// The tables that apply to a virtual MTA: its own, its pool's and the global one.
     fn tables(&self, vmta: &str) -> [Option<&DomainTable>; 3] {
         let pool = self.pool_of.get(vmta).and_then(|pool| self.pools.get(pool));
         [self.vmtas.get(vmta), pool, Some(&self.global)]
     }
 
-    /// Does any section set this directive?
+    /// Whether any section sets this directive.
     pub(crate) fn has(&self, name: &str) -> bool {
         let tables = self.vmtas.values().chain(self.pools.values()).chain([&self.global]);
         tables.into_iter().any(|table| table.has(name))
     }
 
-    /// The settings of a queue in the order in which they win.
+    /// The layers of settings for a queue, in order of precedence.
     pub(crate) fn view(&self, domain: &str, vmta: &str) -> View<'_> {
         let domain = domain_to_ascii(domain).unwrap_or_else(|| domain.to_lowercase());
         let tables = self.tables(vmta);
@@ -99,8 +102,7 @@ impl Levels {
         View::new(Scope::Domain, layers.collect())
     }
 
-    /// A domain and a virtual MTA for every `<domain>` section: queues that show what is
-    /// configured.
+    /// Sample queues (domain, virtual MTA) that together cover every `<domain>` section.
     pub(crate) fn representatives(&self) -> Vec<(String, String)> {
         let shown = |table: Option<&DomainTable>| -> Vec<String> {
             table.map(|t| t.patterns().map(representative).collect()).unwrap_or_default()
@@ -122,7 +124,7 @@ impl Levels {
         queues
     }
 
-    /// The settings of a queue, made by `build` unless they are known.
+    /// The settings of a queue. Calls `build` if they are not cached.
     pub(crate) fn settings(
         &self,
         domain: &str,
@@ -150,7 +152,7 @@ impl Levels {
     }
 }
 
-/// A domain that a pattern matches.
+/// A sample domain that the pattern matches.
 fn representative(pattern: &DomainPattern) -> String {
     match pattern {
         DomainPattern::Any => "any.invalid".to_owned(),
@@ -166,16 +168,16 @@ fn representative(pattern: &DomainPattern) -> String {
 /// `<source>` sections.
 #[derive(Clone, Default)]
 pub(crate) struct SourceTable {
-    /// What the top level says about every client.
+    /// Top-level settings that apply to every client.
     pub(crate) base: Settings,
-    /// By network, the widest first.
+    /// Sections by network, widest first.
     pub(crate) networks: Vec<(IpNet, Settings)>,
     pub(crate) named: HashMap<String, Settings>,
-    /// Outcomes by the sections that took part. They depend on nothing else.
+    /// Resolved settings, keyed by the matching sections, which determine them completely.
     cache: Arc<Mutex<HashMap<Sections, Arc<SourceSettings>>>>,
 }
 
-/// Names of sections, and places among the networks.
+/// The names of the matching named sections, and the indices of the matching networks.
 type Sections = (Vec<String>, Vec<usize>);
 
 impl SourceTable {
@@ -184,7 +186,7 @@ impl SourceTable {
         Self { base, ..Self::default() }
     }
 
-    /// Adds a section about a network. The same network again is merged.
+    /// Adds a section for a network. Sections for the same network are merged.
     pub(crate) fn add_network(&mut self, network: IpNet, settings: Incoming) {
         match self.networks.iter_mut().find(|(known, _)| *known == network) {
             Some((_, known)) => known.extend(settings),
@@ -193,8 +195,8 @@ impl SourceTable {
         self.networks.sort_by_key(|(net, _)| (net.prefix_len(), net.addr().is_ipv6()));
     }
 
-    /// The layers for a client, the one that wins first, and the name of the winning section.
-    /// Without an address no network counts.
+    /// The name of the highest-precedence section for a client, and the layers of settings in order
+    /// of precedence. Without a client address, no network section applies.
     pub(crate) fn view(&self, client: Option<IpAddr>, names: &[&str]) -> (String, View<'_>) {
         let mut layers = Vec::new();
         let mut winner = None;
@@ -214,7 +216,7 @@ impl SourceTable {
         (winner.unwrap_or_default(), View::new(Scope::Source, layers))
     }
 
-    /// The settings of a client, made by `build` unless they are known.
+    /// The settings of a client. Calls `build` if they are not cached.
     pub(crate) fn settings(
         &self,
         client: IpAddr,
@@ -239,5 +241,5 @@ impl SourceTable {
     }
 }
 
-/// Settings that are on their way into a table.
+/// The settings of one section, before they are added to a table.
 pub(crate) type Incoming = Vec<crate::schema::checker::Setting>;

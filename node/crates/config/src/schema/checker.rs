@@ -1,5 +1,5 @@
-//! The tree against the table: every statement becomes a setting with typed values, or an error
-//! that says what was expected.
+//! Type checking of the parse tree against the directive table. Every statement becomes a setting
+//! with typed values, or an error that says what was expected.
 
 use std::collections::{HashMap, HashSet};
 
@@ -14,41 +14,41 @@ use crate::syntax::parser::{Item, Section, Statement, place};
 use crate::syntax::position::Text;
 use crate::syntax::value::{self, Value, ValueError};
 
-/// The directive of which the reference says that it may stand once in a section.
+/// The directive that, according to the reference manual, may appear only once in a section.
 const ONLY_ONCE: &str = "records";
 
-/// What manuals print in place of lines that do not matter to them; files copied from them have it.
+/// The placeholder that manuals print for omitted lines. Files copied from a manual may contain it.
 const ELLIPSIS: &str = "...";
 
 /// A directive with its checked values.
 #[derive(Clone)]
 pub(crate) struct Setting {
-    /// The row under its present name.
+    /// The directive's table row, with aliases resolved.
     pub(crate) row: &'static Directive,
     pub(crate) values: Vec<Value>,
-    /// Where each value stands.
+    /// The source text and position of each value.
     pub(crate) texts: Vec<Text>,
-    /// As written.
+    /// The keyword as written.
     pub(crate) keyword: Text,
-    /// Those of the file that it names, if they are a part of the configuration.
+    /// The lines of the file that the directive names, if that file is part of the configuration.
     pub(crate) lines: Vec<Text>,
 }
 
-/// A section whose statements are checked.
+/// A section whose statements have been type-checked.
 pub(crate) struct Checked {
     pub(crate) scope: Scope,
-    /// As written in the tag.
+    /// The argument as written in the opening tag.
     pub(crate) argument: Text,
     /// The argument without quotes.
     pub(crate) name: String,
     pub(crate) settings: Vec<Setting>,
-    /// Directives in it that have an error.
+    /// The names of this section's directives that had errors.
     pub(crate) broken: HashSet<&'static str>,
     /// Lines of `<bounce-category-patterns>`.
     pub(crate) categories: Vec<CategoryRule>,
-    /// Sections in it, in file order.
+    /// Nested sections, in file order.
     pub(crate) sections: Vec<Self>,
-    /// The `domain-macro` statements in it.
+    /// The section's `domain-macro` statements.
     pub(crate) macros: Vec<Statement>,
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn check_all<const N: usize>(
 
 struct Checker<'a> {
     diagnostics: &'a mut Diagnostics,
-    /// Directives and sections without effect that have been warned about.
+    /// The no-op directives and sections that have already been warned about.
     moot: HashSet<String>,
 }
 
@@ -148,14 +148,14 @@ impl Checker<'_> {
             return Ok(row);
         }
         if name == ELLIPSIS {
-            let said = format!("`{ELLIPSIS}` stands for what a printed text leaves out; ignored");
+            let said = format!("`{ELLIPSIS}` is a placeholder for omitted lines and is ignored");
             return Err(Diagnostic::warning(keyword, said));
         }
         let elsewhere: Vec<_> = table::named(name).iter().flat_map(|row| row.scopes).collect();
         if elsewhere.is_empty() {
             let near = table::nearest_name(name, scope);
             let help = match name.split_once('=') {
-                Some((key, _)) => Some(format!("a blank separates name and value: {key} VALUE")),
+                Some((key, _)) => Some(format!("separate name and value with a space: {key} VALUE")),
                 None => near.map(|near| format!("did you mean `{near}`?")),
             };
             let shown = name.split_once('=').map_or(name, |(key, _)| key);
@@ -163,12 +163,13 @@ impl Checker<'_> {
             return Err(error.with_optional_help(help));
         }
         let places: Vec<_> = elsewhere.into_iter().map(|scope| place(*scope)).collect();
-        let message = format!("`{name}` cannot stand {}", place(scope));
+        let message = format!("`{name}` is not allowed {}", place(scope));
         let help = format!("this directive belongs {}", places.join(" or "));
         Err(Diagnostic::error(keyword, message).with_help(help))
     }
 
-    /// A second directive on the same line is read as one of its own; anything else is an error.
+    /// Handles the rest of a line after a directive's arguments. A second directive is parsed as a
+    /// separate statement; any other text is an error.
     fn what_follows(
         &mut self,
         row: &'static Directive,
@@ -181,14 +182,14 @@ impl Checker<'_> {
         }
         let name = keyword.as_str();
         if table::row(name, scope).is_some() {
-            let message = format!("`{name}` is read as a directive of its own");
+            let message = format!("`{name}` is read as a separate directive");
             let warning = Diagnostic::warning(&keyword, message);
             self.diagnostics.push(warning.with_help("write one directive per line"));
             return Some(Statement { keyword, rest: after, continued: Vec::new() });
         }
         let syntax = value::syntax(row.name, row.args);
         let message = match first_secret(row.name) {
-            Some(_) => "unexpected words; a password with blanks stands in quotes".to_owned(),
+            Some(_) => "unexpected words; a password that contains spaces must be in quotes".to_owned(),
             None => format!("unexpected `{}`", rest.as_str()),
         };
         let error = Diagnostic::error(rest, message);
@@ -202,8 +203,8 @@ impl Checker<'_> {
         }
     }
 
-    /// Notes a directive without effect, unless it says what holds anyway or its whole section
-    /// has been noted.
+    /// Warns about a no-op directive, unless it has its default value or its whole section has
+    /// already been warned about.
     fn note_support(&mut self, row: &'static Directive, scope: Scope, setting: &Setting) {
         let keyword = &setting.keyword;
         let default = setting.values == table::default(scope, setting.row.name);
@@ -225,17 +226,18 @@ impl Checker<'_> {
         }
     }
 
-    /// Within one section a directive stands once, unless its values add up.
+    /// Reports directives that are repeated within a section, except for those whose values
+    /// accumulate.
     fn repeated(&mut self, section: &Checked) {
         let mut seen: HashMap<&str, &Setting> = HashMap::new();
         for setting in section.settings.iter().filter(|s| !s.row.repeats) {
             if let Some(earlier) = seen.insert(setting.row.name, setting) {
                 let name = setting.row.name;
-                let help = format!("the other one stands at {}", earlier.keyword.position());
+                let help = format!("the other occurrence is at {}", earlier.keyword.position());
                 let diagnostic = if name == ONLY_ONCE {
-                    Diagnostic::error(&setting.keyword, format!("`{name}` may be given once only"))
+                    Diagnostic::error(&setting.keyword, format!("`{name}` may be given only once"))
                 } else {
-                    let message = format!("`{name}` is given twice: this value counts");
+                    let message = format!("`{name}` is given twice: this value is used");
                     Diagnostic::warning(&setting.keyword, message)
                 };
                 self.diagnostics.push(diagnostic.with_help(help));
@@ -244,12 +246,12 @@ impl Checker<'_> {
     }
 }
 
-/// What is done with a section as a whole.
+/// Whether Convoy implements a section or ignores it as a whole.
 fn section_support(scope: Scope) -> Support {
     SECTIONS.iter().find(|s| s.scope == scope).map_or(Support::Active, |s| s.support)
 }
 
-/// Reads the values of a statement; returns what was left of its line.
+/// Parses the arguments of a statement. Returns the setting and the rest of the line.
 fn setting(
     row: &'static Directive,
     scope: Scope,
@@ -267,7 +269,7 @@ fn setting(
     Ok((Setting { row: resolved, values, texts: taken.texts, keyword, lines }, taken.rest))
 }
 
-/// The old `max-msg-per-hour N` is `max-msg-rate N/h`.
+/// Converts the legacy `max-msg-per-hour N` to `max-msg-rate N/h`.
 fn per_hour(value: Value) -> Value {
     match value {
         Value::Integer(events) => {
@@ -278,7 +280,7 @@ fn per_hour(value: Value) -> Value {
     }
 }
 
-/// `/REGEX/ CATEGORY`.
+/// Parses a `/REGEX/ CATEGORY` line.
 fn category_rule(statement: &Statement) -> Result<CategoryRule, Diagnostic> {
     let line = statement.keyword.joined(&statement.rest);
     let (pattern, rest) =
@@ -288,19 +290,19 @@ fn category_rule(statement: &Statement) -> Result<CategoryRule, Diagnostic> {
         return Err(Diagnostic::error(&line, "argument missing: /REGEX/ CATEGORY is expected"));
     }
     if !after.is_empty() {
-        return Err(Diagnostic::error(&after, "a category is one word"));
+        return Err(Diagnostic::error(&after, "a category must be a single word"));
     }
     let regex = value::compile(&pattern.value).map_err(|m| Diagnostic::error(&pattern.text, m))?;
     Ok(CategoryRule { regex, category: category.as_str().to_owned() })
 }
 
 impl Setting {
-    /// The value that stands at `index`; none if it was left out or is `""`.
+    /// The value at `index`, or `None` if it was omitted or is `""`.
     pub(crate) fn value(&self, index: usize) -> Option<&Value> {
         self.values.get(index).filter(|v| **v != Value::Empty)
     }
 
-    /// A text value; none if it was left out or is `""`.
+    /// The text value at `index`, or `None` if it was omitted or is `""`.
     pub(crate) fn text(&self, index: usize) -> Option<&str> {
         match self.value(index)? {
             Value::Text(text) => Some(text),
@@ -308,17 +310,17 @@ impl Setting {
         }
     }
 
-    /// The place of the value at `index`, of the keyword if there is none.
+    /// The position of the value at `index`, or of the keyword if there is no such value.
     pub(crate) fn at(&self, index: usize) -> &Text {
         self.texts.get(index).unwrap_or(&self.keyword)
     }
 
-    /// All words behind the keyword.
+    /// All words after the keyword.
     pub(crate) fn words(&self) -> impl Iterator<Item = &str> {
         self.texts.iter().flat_map(|text| text.as_str().split_whitespace())
     }
 
-    /// The place of one item in a list of values.
+    /// The position of one item in a list of values.
     pub(crate) fn item(&self, item: &str) -> Text {
         let part_of_word = |c: char| c.is_alphanumeric() || c == '-' || c == '_';
         for text in &self.texts {

@@ -1,42 +1,43 @@
-//! One row of the table of directives, from which parser, checks, help and manual come.
+//! The schema of a directive: one row of the directive table, from which the parser, validation,
+//! help and manual are derived.
 
-/// A directive: name, where it may stand, what it takes, what it means.
+/// The definition of a directive: its name, scopes, arguments and documentation.
 #[derive(Clone, Copy, Debug)]
 pub struct Directive {
     /// Keyword, lower case.
     pub name: &'static str,
-    /// Sections in which it may stand.
+    /// The sections in which the directive is allowed.
     pub scopes: &'static [Scope],
     /// Arguments in order.
     pub args: &'static [Arg],
-    /// Value when it is absent, as it would be written; empty when there is none.
+    /// The default value in configuration syntax; empty if there is none.
     pub default: &'static str,
-    /// May it stand more than once in a section, each adding to the others? Otherwise the last
-    /// one counts.
+    /// Whether the directive may be repeated in a section, with its values accumulating. Otherwise
+    /// the last occurrence wins.
     pub repeats: bool,
-    /// What Convoy does with it.
+    /// Whether Convoy implements the directive, ignores it or treats it as an alias.
     pub support: Support,
     /// When a change takes effect.
     pub applies: Applies,
-    /// Where it stands at the top level once nodes share a configuration; within a section that of
-    /// the section counts, see [`Directive::home_in`].
+    /// Whether a top-level directive belongs in the cluster's shared configuration or in the node's
+    /// own file. Inside a section, the section decides: see [`Directive::home_in`].
     pub home: Home,
-    /// First version of PowerMTA's guide or of Convoy that has it: `4.5`, `5.0`, `5.0r8`,
-    /// `convoy 0.1`.
+    /// The first version of PowerMTA's guide or of Convoy that has the directive: `4.5`, `5.0`,
+    /// `5.0r8`, `convoy 0.1`.
     pub since: &'static str,
     /// One paragraph for the manual.
     pub doc: &'static str,
-    /// One line that could stand in a file.
+    /// An example line for a configuration file.
     pub example: &'static str,
 }
 
-/// What Convoy does with a directive.
+/// How Convoy supports a directive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Support {
-    /// It takes effect.
+    /// The directive takes effect.
     Active,
-    /// It is accepted and rightly without effect here; the text says why (for instance a tuning
-    /// switch of another program's threads). Warned about once, by that text.
+    /// The directive is accepted but deliberately has no effect, for instance because it tunes
+    /// another MTA's threads. The text gives the reason and is shown once, as a warning.
     Moot(&'static str),
     /// An old spelling of another directive.
     Alias(&'static str),
@@ -51,16 +52,16 @@ pub enum Applies {
     Restart,
 }
 
-/// Where something stands once the nodes of a cluster share a configuration.
+/// Where a directive or section belongs when the nodes of a cluster share a configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Home {
     /// In the configuration that all nodes share.
     Shared,
-    /// In the file of each node, for it is about that machine.
+    /// In each node's own file, because it is specific to that host.
     NodeLocal,
-    /// In either; what the node's file says comes first.
+    /// In either place; the node's own file takes precedence.
     Overridable,
-    /// In both: it reads other files in place.
+    /// In both places, because the directive only includes other files.
     Anywhere,
 }
 
@@ -97,7 +98,8 @@ pub enum Scope {
     GmImprinter,
 }
 
-/// What a section's tag takes behind its name; the text says what the manual calls it.
+/// The argument that a section's opening tag takes after its name. The text is the argument's label
+/// in the manual.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TagArgument {
     None,
@@ -105,35 +107,35 @@ pub enum TagArgument {
     Required(&'static str),
 }
 
-/// One argument.
+/// One argument of a directive.
 #[derive(Clone, Copy, Debug)]
 pub struct Arg {
-    /// What the manual calls it: `FILE`, `N`, `TIME`.
+    /// The argument's label in the manual: `FILE`, `N`, `TIME`.
     pub label: &'static str,
-    /// What is accepted.
+    /// The type of value that is accepted.
     pub kind: Kind,
-    /// May it be left out?
+    /// Whether the argument may be omitted.
     pub optional: bool,
 }
 
-/// What an argument may be. The parser checks it and says what was expected.
+/// The type of an argument. The parser checks the value against it and reports what was expected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// `yes`, `no`, `true`, `false`.
     Bool,
     /// A whole number in a range, both ends included.
     Integer { min: u64, max: u64 },
-    /// The same, or `unlimited`.
+    /// An integer in an inclusive range, or `unlimited`.
     IntegerOrUnlimited { min: u64, max: u64 },
     /// `250M`, `10k`, a bare number of bytes.
     Size,
-    /// The same, or `unlimited` or `0`.
+    /// A size, or `unlimited` or `0` for no limit.
     SizeOrUnlimited,
     /// `4d12h`, `300s`, a bare number of seconds.
     Time,
-    /// The same, or `never`.
+    /// A duration, or `never`.
     TimeOrNever,
-    /// Times separated by commas, at least one.
+    /// One or more durations, separated by commas.
     TimeList,
     /// `unlimited`, `0`, `250/h`, `1/20m`.
     Rate,
@@ -141,13 +143,13 @@ pub enum Kind {
     DataRate,
     /// Key exchange groups separated by colons.
     Groups,
-    /// One of these words, any case.
+    /// One of these words, case-insensitive.
     Choice(&'static [&'static str]),
-    /// A choice, or a time (`bounce-upon-no-mx`: `yes`, `no`, TIME).
+    /// A boolean or a duration (`bounce-upon-no-mx`: `yes`, `no`, TIME).
     BoolOrTime,
     /// One word or quoted string.
     Word,
-    /// All the rest of the line, unquoted if it is one quoted string.
+    /// The rest of the line. If it is a single quoted string, the quotes are removed.
     Rest,
     /// Words separated by commas to the end of the line; `""` is the empty list.
     List,
@@ -155,17 +157,17 @@ pub enum Kind {
     Path,
     /// An IP address.
     Address,
-    /// An IP address, with a port where it is not the usual one: `127.0.0.1:5353`, `[::1]:5353`.
+    /// An IP address with an optional port: `127.0.0.1:5353`, `[::1]:5353`.
     Endpoint,
     /// An IP address and a port: `127.0.0.1:2526`, `[::1]:2526`.
     Socket,
-    /// `HOST:PORT` that other machines can reach.
+    /// A `HOST:PORT` that other hosts can reach.
     Reach,
-    /// The name of a zone.
+    /// The name of a failure zone.
     Zone,
     /// An address with a prefix length, abbreviated forms included (`0/0`, `10.1.0/24`).
     Network,
-    /// `ADDRESS[:PORT]` or `[v6]:PORT`, or a network form with port as listeners have.
+    /// `ADDRESS[:PORT]` or `[v6]:PORT`, or a network with a port, which listeners also accept.
     Listen,
     /// A host or domain name.
     Host,
@@ -177,7 +179,7 @@ pub enum Kind {
     Regex,
     /// `/REGEX/` or a mail address.
     EmailOrRegex,
-    /// Name of a virtual MTA, pool, source, list: one word.
+    /// The name of a virtual MTA, pool, source or list, as one word.
     Name,
     /// Accounting record types, short or long, separated by commas.
     RecordTypes,
@@ -185,14 +187,15 @@ pub enum Kind {
     RecordFields,
     /// `key=value` words (`source=NAME`, `tls=yes`).
     Options(&'static [&'static str]),
-    /// Words with their own grammar, checked when they are put to use; never empty.
+    /// Non-empty text with its own grammar, which is validated where it is used.
     Special,
 }
 
-/// Rows are written as `Directive::new(..)` followed by what differs from the usual: one value,
-/// no default, [`Support::Active`], [`Applies::Live`], known since 4.5.
+/// Builder methods. A row is written as `Directive::new(..)` followed by whatever differs from the
+/// defaults: not repeatable, no default value, [`Support::Active`], [`Applies::Live`], known since
+/// 4.5.
 impl Directive {
-    /// A row that still wants its `doc` and `example`; a test refuses rows without them.
+    /// Creates a row. The caller must add `doc` and `example`; a test rejects rows without them.
     #[must_use]
     pub const fn new(name: &'static str, scopes: &'static [Scope], args: &'static [Arg]) -> Self {
         Self {
@@ -210,63 +213,64 @@ impl Directive {
         }
     }
 
-    /// The value when the directive is absent.
+    /// Sets the value that applies when the directive is absent.
     #[must_use]
     pub const fn default(mut self, value: &'static str) -> Self {
         self.default = value;
         self
     }
 
-    /// It may stand more than once, each adding to the others.
+    /// Allows the directive to be repeated, with its values accumulating.
     #[must_use]
     pub const fn repeated(mut self) -> Self {
         self.repeats = true;
         self
     }
 
-    /// It is rightly without effect; `why` says so to the operator.
+    /// Marks the directive as accepted but without effect. `why` is the reason shown to the
+    /// operator.
     #[must_use]
     pub const fn moot(mut self, why: &'static str) -> Self {
         self.support = Support::Moot(why);
         self
     }
 
-    /// It is an old spelling of `target`, which takes the same arguments.
+    /// Marks the directive as an old spelling of `target`, which takes the same arguments.
     #[must_use]
     pub const fn alias_of(mut self, target: &'static str) -> Self {
         self.support = Support::Alias(target);
         self
     }
 
-    /// A change takes effect at the next start.
+    /// Marks the directive as taking effect only after a restart.
     #[must_use]
     pub const fn at_restart(mut self) -> Self {
         self.applies = Applies::Restart;
         self
     }
 
-    /// It is about one machine, and stays in the file of each node.
+    /// Marks the directive as host-specific: it belongs in each node's own file.
     #[must_use]
     pub const fn node_local(mut self) -> Self {
         self.home = Home::NodeLocal;
         self
     }
 
-    /// Nodes share it, and one that differs says so in its own file.
+    /// Marks the directive as shared, but lets a node override it in its own file.
     #[must_use]
     pub const fn overridable(mut self) -> Self {
         self.home = Home::Overridable;
         self
     }
 
-    /// Either kind of file may have it.
+    /// Allows the directive in both the shared configuration and a node's own file.
     #[must_use]
     pub const fn anywhere(mut self) -> Self {
         self.home = Home::Anywhere;
         self
     }
 
-    /// Where it stands in a cluster, seen in this section.
+    /// Which file of a cluster's configuration the directive belongs in when it is used in `scope`.
     #[must_use]
     pub const fn home_in(&self, scope: Scope) -> Home {
         match (scope, self.home) {
@@ -275,21 +279,21 @@ impl Directive {
         }
     }
 
-    /// The first version known to have it.
+    /// Sets the first version known to have the directive.
     #[must_use]
     pub const fn since(mut self, version: &'static str) -> Self {
         self.since = version;
         self
     }
 
-    /// The paragraph of the manual.
+    /// Sets the directive's paragraph in the manual.
     #[must_use]
     pub const fn doc(mut self, paragraph: &'static str) -> Self {
         self.doc = paragraph;
         self
     }
 
-    /// One line that could stand in a file.
+    /// Sets the example line.
     #[must_use]
     pub const fn example(mut self, line: &'static str) -> Self {
         self.example = line;
@@ -297,29 +301,30 @@ impl Directive {
     }
 }
 
-/// A section: what it is for. Where it may be opened and what its tag takes, [`Scope`] says.
+/// The documentation of a section. [`Scope`] defines where it may be opened and which argument its
+/// tag takes.
 #[derive(Clone, Copy, Debug)]
 pub struct Section {
-    /// Scope of the lines inside; its tag is [`Scope::tag`].
+    /// The scope of the section's directives; its tag is [`Scope::tag`].
     pub scope: Scope,
-    /// Does Convoy act on it? [`Support::Alias`] does not occur.
+    /// Whether Convoy implements the section. Never [`Support::Alias`].
     pub support: Support,
-    /// First version known to have it.
+    /// The first version known to have the section.
     pub since: &'static str,
     /// One paragraph for the manual.
     pub doc: &'static str,
-    /// The opening tag as it could stand in a file.
+    /// An example of the opening tag.
     pub example: &'static str,
 }
 
 impl Arg {
-    /// An argument that must be there.
+    /// A required argument.
     #[must_use]
     pub const fn required(label: &'static str, kind: Kind) -> Self {
         Self { label, kind, optional: false }
     }
 
-    /// An argument that may be left out.
+    /// An optional argument.
     #[must_use]
     pub const fn optional(label: &'static str, kind: Kind) -> Self {
         Self { label, kind, optional: true }
@@ -359,15 +364,15 @@ impl Scope {
         Self::GmImprinter,
     ];
 
-    /// The section that a tag opens, in any case.
+    /// The section that a tag opens. Tags are case-insensitive.
     #[must_use]
     pub fn of_tag(tag: &str) -> Option<Self> {
-        // The older name.
+        // `sparkpost-analytics` is the older name of `signals`.
         let tag = if tag.eq_ignore_ascii_case("sparkpost-analytics") { "signals" } else { tag };
         Self::ALL.into_iter().find(|s| *s != Self::Global && s.tag().eq_ignore_ascii_case(tag))
     }
 
-    /// What the tag takes behind its name.
+    /// The argument that the opening tag takes after its name.
     #[must_use]
     pub const fn tag_argument(self) -> TagArgument {
         match self {
@@ -401,7 +406,7 @@ impl Scope {
         }
     }
 
-    /// May this section stand directly in `outer`?
+    /// Whether this section may be nested directly in `outer`.
     #[must_use]
     pub const fn allowed_in(self, outer: Self) -> bool {
         match self {
@@ -422,7 +427,8 @@ impl Scope {
         }
     }
 
-    /// Where the whole section stands once nodes share a configuration; the top level is in both.
+    /// Which file of a cluster's configuration the whole section belongs in. The top level exists
+    /// in both.
     #[must_use]
     pub const fn home(self) -> Home {
         match self {

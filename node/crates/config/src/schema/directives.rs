@@ -1,11 +1,11 @@
-//! The table of directives, split by scope, and the sections in which they stand.
+//! The directive table, split by scope, and the table of sections.
 //!
-//! A row says what the parser accepts, what the checks demand, what the manual prints and whether
-//! Convoy acts on it. `since` is the earliest version for which there is evidence: a guide, a
-//! sample of that version, or a working configuration.
+//! A row defines what the parser accepts, what validation requires, what the manual prints and
+//! whether Convoy implements the directive. `since` is the earliest version for which there is
+//! evidence: a guide, a sample of that version, or a working configuration.
 //!
-//! One section has no rows: each line of `<bounce-category-patterns>` is `/REGEX/ CATEGORY`,
-//! without a keyword, which the parser reads by itself.
+//! `<bounce-category-patterns>` has no rows. Its lines are `/REGEX/ CATEGORY`, without a keyword,
+//! and the parser handles them specially.
 
 mod acct_file;
 mod api;

@@ -1,4 +1,5 @@
-//! The manual page mtad.conf(5) and the description of one directive, out of the table.
+//! Generates the manual page mtad.conf(5), and the description of a single directive, from the
+//! directive table.
 
 use std::fmt::Write as _;
 
@@ -25,7 +26,7 @@ pub fn manual() -> String {
 fn section(page: &mut String, scope: Scope) {
     let known = SECTIONS.iter().find(|s| s.scope == scope);
     match scope.tag() {
-        "" => *page += ".SH TOP LEVEL\nDirectives that stand outside of any section.\n",
+        "" => *page += ".SH TOP LEVEL\nDirectives that appear outside of any section.\n",
         tag => {
             let argument = match scope.tag_argument() {
                 TagArgument::None => String::new(),
@@ -39,7 +40,7 @@ fn section(page: &mut String, scope: Scope) {
         let _ = writeln!(page, "{}", text(known.doc));
         let places: Vec<_> =
             Scope::ALL.into_iter().filter(|o| scope.allowed_in(*o)).map(place).collect();
-        let _ = writeln!(page, "Stands {}.", text(&places.join(" or ")));
+        let _ = writeln!(page, "Allowed {}.", text(&places.join(" or ")));
         if let Some(state) = support(known.support) {
             let _ = writeln!(page, "{}", text(&state));
         }
@@ -60,8 +61,8 @@ fn entry(page: &mut String, row: &Directive, scope: Scope) {
     let _ = writeln!(page, ".br\nExample:\n.B {}", escaped(row.example));
 }
 
-/// Default, repetition, support, version, when a change takes effect and where it stands in a
-/// cluster, a sentence each.
+/// One sentence each on the directive's default, repetition, support, version, when a change takes
+/// effect, and its placement in a cluster.
 fn facts(row: &Directive, scopes: &[Scope]) -> Vec<String> {
     let mut facts = Vec::new();
     if !row.default.is_empty() {
@@ -80,7 +81,8 @@ fn facts(row: &Directive, scopes: &[Scope]) -> Vec<String> {
     facts
 }
 
-/// Where it stands in a cluster; by section where that differs.
+/// Describes which file of a cluster's configuration the directive belongs in, per section if that
+/// differs.
 fn homes(row: &Directive, scopes: &[Scope]) -> Vec<String> {
     let mut homes: Vec<(Home, Vec<String>)> = Vec::new();
     for scope in scopes {
@@ -100,11 +102,11 @@ fn homes(row: &Directive, scopes: &[Scope]) -> Vec<String> {
 const fn home(home: Home) -> &'static str {
     match home {
         Home::Shared => "Shared in a cluster.",
-        Home::NodeLocal => "Node-local: stays in the node's file.",
+        Home::NodeLocal => "Node-local: belongs in the node's own file.",
         Home::Overridable => {
-            "Shared in a cluster; what the node's file says comes first and replaces it."
+            "Shared in a cluster; a value in the node's own file overrides it."
         }
-        Home::Anywhere => "May stand in the node's file and in what a cluster shares.",
+        Home::Anywhere => "Allowed in both the node's own file and the cluster's shared configuration.",
     }
 }
 
@@ -116,10 +118,10 @@ fn support(support: Support) -> Option<String> {
     }
 }
 
-/// What a directive means, in all sections that have it, or a section.
+/// Describes a directive, in every section that has it, or a section.
 ///
 /// # Errors
-/// A sentence about the unknown name, with the nearest known one.
+/// If the name is unknown, returns a message that suggests the nearest known one.
 pub fn describe(name: &str) -> Result<String, String> {
     let mut description = String::new();
     for row in table::named(name) {
@@ -148,7 +150,7 @@ pub fn describe(name: &str) -> Result<String, String> {
     Ok(description)
 }
 
-/// A paragraph in lines of at most 80 columns, indented.
+/// Wraps a paragraph into indented lines of at most 80 columns.
 fn filled(paragraph: &str) -> String {
     let mut lines = String::from("   ");
     let mut column = 3;
@@ -164,12 +166,13 @@ fn filled(paragraph: &str) -> String {
     lines
 }
 
-/// Text for roff: nothing in it is a request or an escape.
+/// Escapes text so that roff interprets none of it as a request or an escape.
 fn escaped(text: &str) -> String {
     text.replace('\\', "\\e").replace('-', "\\-").replace('"', "\\(dq")
 }
 
-/// A line of running text. Long words such as lists of ciphers may break behind a colon.
+/// Escapes a line of running text for roff. Long words, such as cipher lists, may break after a
+/// colon.
 fn text(line: &str) -> String {
     let line = line.replace('\\', "\\e").replace('-', "\\-").replace(':', ":\\:");
     if line.starts_with(['.', '\'']) { format!("\\&{line}") } else { line }

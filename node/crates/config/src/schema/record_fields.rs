@@ -18,7 +18,7 @@ const ENVELOPE: &[RecordType] = &[Delivery, Bounce, Transient, Receipt, RemoteBo
 const ADDRESSED: &[RecordType] =
     &[Delivery, Bounce, Transient, Receipt, RemoteBounce, RemoteStatus, FeedbackLoop];
 
-/// Every field that is not a header, in its own spelling.
+/// Every field that is not a header, in its canonical spelling, with the record types that have it.
 pub const FIELDS: &[(&str, &[RecordType])] = &[
     ("type", &RecordType::ALL),
     ("timeLogged", &RecordType::ALL),
@@ -68,22 +68,22 @@ pub const FIELDS: &[(&str, &[RecordType])] = &[
     ("userString", &[Delivery, Bounce, Transient, TransientQueue, Receipt]),
 ];
 
-/// Headers of the message complained of that `*` stands for, too.
+/// The headers of the reported message that `*` includes in FBL records.
 pub const COMPLAINT_HEADERS: &[&str] = &["From", "Return-Path", "X-job", "Subject"];
 
-/// What a name in a field list means for a record type.
+/// The result of looking up a field name for a record type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum FieldName {
-    /// A field of this type, in its own spelling; a header or report field as written, with its
-    /// prefix in lower case.
+    /// A field of this type, in its canonical spelling. A header or ARF field is kept as written,
+    /// with its prefix in lower case.
     Known(String),
-    /// A field of other types only: its column stays empty.
+    /// A field that only other record types have; its column stays empty.
     Foreign(&'static str),
-    /// No field.
+    /// Not a field of any record type.
     Unknown,
 }
 
-/// Looks a name up in any case.
+/// Looks up a field name, ignoring case.
 pub(crate) fn find(kind: RecordType, name: &str) -> FieldName {
     for (prefix, allowed) in [("header_", kind != TransientQueue), ("arf_", kind == FeedbackLoop)] {
         let Some(head) = name.get(..prefix.len()) else { continue };
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_found_in_any_case_and_by_type() {
+    fn field_lookup_ignores_case_and_depends_on_the_record_type() {
         let known = |name: &str| FieldName::Known(name.to_owned());
         for (kind, name, expected) in [
             (Delivery, "DLVTLSPROTOCOL", known("dlvTlsProtocol")),

@@ -1,4 +1,4 @@
-//! The table of directives by name and section.
+//! Lookup in the directive table by name and section.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -32,7 +32,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Directive> {
     TABLES.iter().flat_map(|table| table.iter())
 }
 
-/// The rows with this name, in any case.
+/// The rows with this name, ignoring case.
 pub(crate) fn named(name: &str) -> &'static [&'static Directive] {
     BY_NAME.get(name.to_ascii_lowercase().as_str()).map_or(&[], Vec::as_slice)
 }
@@ -42,17 +42,17 @@ pub(crate) fn row(name: &str, scope: Scope) -> Option<&'static Directive> {
     named(name).iter().find(|row| row.scopes.contains(&scope)).copied()
 }
 
-/// Old directives that count per hour, and the rates that they are now.
+/// The legacy per-hour directives and the rate directives that replace them.
 const PER_HOUR: &[(&str, &str)] =
     &[("max-msg-per-hour", "max-msg-rate"), ("backoff-max-msg-per-hour", "backoff-max-msg-rate")];
 
-/// The rate that an old directive per hour is now.
+/// The rate directive that replaces a legacy per-hour directive.
 pub(crate) fn rate_of(row: &Directive, scope: Scope) -> Option<&'static Directive> {
     let (_, rate) = PER_HOUR.iter().find(|(old, _)| *old == row.name)?;
     self::row(rate, scope)
 }
 
-/// The row that `row` is an old spelling of in this section; itself if it is none.
+/// Resolves an alias to its target row in this section. Returns `row` itself if it is not an alias.
 pub(crate) fn resolved(row: &'static Directive, scope: Scope) -> &'static Directive {
     if let Some(rate) = rate_of(row, scope) {
         return rate;
@@ -63,7 +63,7 @@ pub(crate) fn resolved(row: &'static Directive, scope: Scope) -> &'static Direct
     }
 }
 
-/// The default of a directive; no values if it has none.
+/// The default values of a directive; empty if it has no default.
 pub(crate) fn default(scope: Scope, name: &str) -> &'static [Value] {
     let row = row(name, scope);
     row.and_then(|row| DEFAULTS.get(&(scope, row.name))).map_or(&[], Vec::as_slice)
@@ -79,7 +79,7 @@ fn default_values(row: &'static Directive) -> Vec<Value> {
     taken.ok().filter(|t| t.rest.is_empty()).map_or_else(Vec::new, |taken| taken.values)
 }
 
-/// The directive that was probably meant, first among those of the section.
+/// The directive that was probably meant, preferring those that are valid in this section.
 pub(crate) fn nearest_name(name: &str, scope: Scope) -> Option<&'static str> {
     let here = all().filter(|row| row.scopes.contains(&scope)).map(|row| row.name);
     nearest(name, here).or_else(|| nearest(name, all().map(|row| row.name)))

@@ -1,20 +1,20 @@
-//! The command line of `type pipe`: a program and its arguments, in which `$` names are left to be
-//! replaced for each message.
+//! Parsing of the command line for `type pipe` into a program and its arguments. `$` variables are
+//! left in place, to be expanded for each message.
 
-/// What stands behind a dollar sign in `command` and `file-destination` and is replaced by what it says
-/// of a message. Case does not matter.
+/// The message variables that are expanded after a dollar sign in `command` and `file-destination`.
+/// Names are case-insensitive.
 pub const MESSAGE_NAMES: [&str; 10] =
     ["from", "to", "user", "domain", "envid", "bodytype", "ctime", "timet", "rfctime", "isodate"];
 
-/// What a backslash takes the meaning from.
+/// The characters that a backslash escapes.
 const ESCAPED: &str = " \t\"$\\";
 
-/// Splits a command line as no shell does: blanks separate words, double quotes keep them together,
-/// and that is all. A dollar sign that stands for itself comes out as `$$`.
+/// Splits a command line into words. Whitespace separates words and double quotes group them; no
+/// other shell syntax is recognized. A literal dollar sign is returned as `$$`.
 ///
 /// # Errors
 ///
-/// Says what is wrong.
+/// Fails if a quote is not closed, or if the program is missing or contains a variable.
 pub(crate) fn split(line: &str) -> Result<Vec<String>, &'static str> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
@@ -42,13 +42,13 @@ pub(crate) fn split(line: &str) -> Result<Vec<String>, &'static str> {
     } else if words.first().is_none_or(String::is_empty) {
         Err("a program is expected")
     } else if words.first().is_some_and(depends) {
-        Err("which program is started cannot depend on the message")
+        Err("the program name cannot depend on the message")
     } else {
         Ok(words)
     }
 }
 
-/// The first word behind a dollar sign that is none of [`MESSAGE_NAMES`].
+/// The first `$` variable in the line that is not in `MESSAGE_VARIABLES`.
 pub(crate) fn unknown_name(line: &str) -> Option<&str> {
     let is_known = |name: &str| MESSAGE_NAMES.iter().any(|known| known.eq_ignore_ascii_case(name));
     let mut rest = line;
@@ -59,7 +59,7 @@ pub(crate) fn unknown_name(line: &str) -> Option<&str> {
         if is_name && !before.ends_with('\\') && !is_known(name) {
             return Some(name);
         }
-        // Two are one that stands for itself.
+        // `$$` is a literal dollar sign.
         rest = if name.is_empty() { tail.strip_prefix('$').unwrap_or(tail) } else { tail };
     }
     None
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_say_nothing_of_a_message_are_found() {
+    fn finds_unknown_message_variables() {
         for (line, expected) in [
             ("/bin/a $from --to=$To /x/$user.mbox", None),
             ("/bin/a $rcpt $other", Some("rcpt")),
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_split_at_blanks_outside_of_quotes() {
+    fn words_are_split_at_whitespace_outside_quotes() {
         let cases: &[(&str, &[&str])] = &[
             ("/bin/a", &["/bin/a"]),
             ("/bin/a  $from\t$to ", &["/bin/a", "$from", "$to"]),
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_command_is_refused() {
+    fn invalid_commands_are_rejected() {
         for (line, part) in [
             ("", "program is expected"),
             ("\"\" a", "program is expected"),

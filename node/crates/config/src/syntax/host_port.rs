@@ -1,18 +1,18 @@
-//! `HOST:PORT` under which a node is reached.
+//! Parsing of the `HOST:PORT` address at which other nodes reach a node.
 
 use std::net::{IpAddr, SocketAddr};
 
-/// The text does not name a host and a port.
+/// The text is not a valid `HOST:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` is no HOST:PORT that other nodes can reach: write for instance mx1.example.com:2526"
+    "`{0}` is not a HOST:PORT that other nodes can reach: use for example mx1.example.com:2526"
 )]
 pub struct BadAddress(String);
 
-/// Host and port. An address of all zeros is nobody's.
+/// Splits an address into host and port. The unspecified (all-zero) IP address is rejected.
 ///
 /// # Errors
-/// When one of them is missing or cannot be one.
+/// Fails if the host or the port is missing or invalid.
 pub fn split(address: &str) -> Result<(&str, u16), BadAddress> {
     let bad = || BadAddress(address.to_owned());
     let (host, port) = address.rsplit_once(':').ok_or_else(bad)?;
@@ -33,8 +33,8 @@ fn is_name(host: &str) -> bool {
     host.len() <= 253 && host.trim_end_matches('.').split('.').all(label)
 }
 
-/// How others reach a listener: at its address, or, when it listens on all addresses, by the name
-/// of the host.
+/// The address to advertise for a listener: its bind address, or the host name if it listens on all
+/// addresses.
 #[must_use]
 pub fn of_listener(listener: SocketAddr, host_name: &str) -> String {
     if listener.ip().is_unspecified() {
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_and_ports() {
+    fn splits_valid_addresses_and_rejects_invalid_ones() {
         for (text, host) in [
             ("mx1.example.com:2526", Some("mx1.example.com")),
             ("192.0.2.1:2526", Some("192.0.2.1")),

@@ -1,27 +1,28 @@
-//! Lines and words: comments, quotes, patterns between slashes, tags.
+//! The lexer: splits a file into lines and tokens, and handles comments, quotes, `/REGEX/` patterns
+//! and section tags.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use super::position::{SourceLine, Text};
 
-/// Longest line in bytes.
+/// The maximum length of a line, in bytes.
 pub(crate) const MAX_LINE_BYTES: usize = 64 * 1024;
 
-/// What cannot be a line or a word.
+/// A lexical error in a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LexError {
     #[error("this quote is not closed on its line")]
     OpenQuote,
-    #[error("a blank is expected after the closing quote")]
+    #[error("a space is expected after the closing quote")]
     GluedQuote,
-    #[error("a pattern stands between slashes: /REGEX/")]
+    #[error("a pattern must be enclosed in slashes: /REGEX/")]
     NoPattern,
     #[error("the pattern's closing slash is missing")]
     OpenPattern,
     #[error("the tag's closing > is missing")]
     OpenTag,
-    #[error("a tag stands on a line of its own")]
+    #[error("a tag must be on a line of its own")]
     AfterTag,
     #[error("the tag has no name")]
     EmptyTag,
@@ -30,11 +31,11 @@ pub(crate) enum LexError {
 /// One word of a line.
 #[derive(Clone, Debug)]
 pub(crate) struct Token {
-    /// As written, quotes included.
+    /// The token as written, including quotes.
     pub(crate) text: Text,
-    /// Without quotes and escapes.
+    /// The token's value, with quotes and escapes removed.
     pub(crate) value: String,
-    /// Was it in quotes?
+    /// Whether the token was quoted.
     pub(crate) quoted: bool,
 }
 
@@ -51,20 +52,23 @@ pub(crate) fn lines(file: &Path, content: &str) -> Vec<Arc<SourceLine>> {
         .collect()
 }
 
-/// The line without its comment and outer blanks. Nothing hides a `#`, not even quotes.
+/// Strips the comment and surrounding whitespace from a line. A `#` always starts a comment, even
+/// inside quotes.
 pub(crate) fn without_comment(line: &Text) -> Text {
     let end = line.as_str().find('#').unwrap_or(line.as_str().len());
     line.part(0, end).trim()
 }
 
-/// First word, ended by a blank, and the trimmed rest. No quotes are seen.
+/// Splits off the first whitespace-delimited word and returns it with the trimmed rest. Quotes are
+/// not interpreted.
 pub(crate) fn split_word(text: &Text) -> (Text, Text) {
     let text = text.trim();
     let end = text.as_str().find(char::is_whitespace).unwrap_or(text.as_str().len());
     (text.part(0, end), text.after(end).trim())
 }
 
-/// The next word or quoted string, and the trimmed rest. None at the end of the line.
+/// Returns the next word or quoted string, and the trimmed rest. Returns `None` at the end of the
+/// line.
 pub(crate) fn take_token(text: &Text) -> Result<Option<(Token, Text)>, LexError> {
     let text = text.trim();
     if text.is_empty() {
@@ -84,8 +88,9 @@ pub(crate) fn take_token(text: &Text) -> Result<Option<(Token, Text)>, LexError>
     Ok(Some((Token { text: text.part(0, end), value, quoted: true }, rest.trim())))
 }
 
-/// Reads a quoted string behind its opening quote: its value, and the bytes read, closing quote
-/// included. `\"` and `\\` are escapes, `""` is a quote; any other backslash stands for itself.
+/// Parses a quoted string, starting after its opening quote. Returns its value and the number of
+/// bytes consumed, including the closing quote. `\"` and `\\` are escapes, and `""` is a quote; any
+/// other backslash is literal.
 fn unquote(text: &str) -> Option<(String, usize)> {
     let mut value = String::new();
     let mut chars = text.char_indices().peekable();
@@ -107,7 +112,7 @@ fn unquote(text: &str) -> Option<(String, usize)> {
     None
 }
 
-/// The rest of the line: unquoted if it is one quoted string, else as it stands.
+/// Returns the rest of the line: unquoted if it is a single quoted string, otherwise verbatim.
 pub(crate) fn take_rest(text: &Text) -> Result<Option<Token>, LexError> {
     let text = text.trim();
     if text.is_empty() {
@@ -123,7 +128,8 @@ pub(crate) fn take_rest(text: &Text) -> Result<Option<Token>, LexError> {
     }
 }
 
-/// `/REGEX/` and the trimmed rest; `\/` in it stands for a slash.
+/// Parses `/REGEX/` and returns it with the trimmed rest. Inside the pattern, `\/` is a literal
+/// slash.
 pub(crate) fn take_pattern(text: &Text) -> Result<(Token, Text), LexError> {
     let text = text.trim();
     let inner = text.as_str().strip_prefix('/').ok_or(LexError::NoPattern)?;
@@ -147,14 +153,14 @@ pub(crate) fn take_pattern(text: &Text) -> Result<(Token, Text), LexError> {
     Err(LexError::OpenPattern)
 }
 
-/// What stands between `<` and `>`.
+/// A section tag: the text between `<` and `>`.
 #[derive(Clone, Debug)]
 pub(crate) struct Tag {
-    /// Is it `</...>`?
+    /// Whether this is a closing tag, `</...>`.
     pub(crate) closing: bool,
     /// Name without `<`, `/`, `>`.
     pub(crate) name: Text,
-    /// What follows the name, trimmed; may be empty.
+    /// The trimmed text after the name; may be empty.
     pub(crate) argument: Text,
 }
 
@@ -181,7 +187,7 @@ mod tests {
         Text::detached("c", s)
     }
 
-    /// Writes a string so that [`take_token`] reads it back.
+    /// Quotes a string, if necessary, so that [`take_token`] parses it back.
     fn quote(value: &str) -> String {
         let plain = |c: char| !c.is_whitespace() && c != '"';
         if !value.is_empty() && value.chars().all(plain) {
@@ -204,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_split_at_blanks_and_quotes() {
+    fn tokens_are_split_at_whitespace_and_unquoted() {
         let cases: &[(&str, &[&str])] = &[
             ("a  b\tc", &["a", "b", "c"]),
             (r#""a b" c"#, &["a b", "c"]),
@@ -228,14 +234,14 @@ mod tests {
     }
 
     #[test]
-    fn broken_words_are_refused() {
+    fn malformed_quotes_are_rejected() {
         assert_eq!(take_token(&text("\"a b")).unwrap_err(), LexError::OpenQuote);
         assert_eq!(take_token(&text(r#""a\""#)).unwrap_err(), LexError::OpenQuote);
         assert_eq!(take_token(&text("\"a\"b")).unwrap_err(), LexError::GluedQuote);
     }
 
     #[test]
-    fn the_rest_of_a_line_loses_its_quotes_only_as_a_whole() {
+    fn the_rest_of_a_line_is_unquoted_only_if_it_is_one_quoted_string() {
         for (line, expected) in [
             ("a b  c ", "a b  c"),
             ("\"a b\"", "a b"),
@@ -247,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_stand_between_slashes() {
+    fn patterns_are_delimited_by_slashes() {
         for (line, pattern, rest) in [
             ("/^5\\.1/ bad-mailbox", "^5\\.1", "bad-mailbox"),
             ("// other", "", "other"),
@@ -263,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_have_a_name_and_perhaps_an_argument() {
+    fn tags_have_a_name_and_an_optional_argument() {
         for (line, closing, name, argument) in [
             ("<domain *>", false, "domain", "*"),
             ("<mx-rollup-list >", false, "mx-rollup-list", ""),
@@ -288,7 +294,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_quoted_reads_back(value in "[^#\r\n]{0,40}") {
+        fn quoted_values_round_trip(value in "[^#\r\n]{0,40}") {
             let line = format!("{} tail", quote(&value));
             let (token, rest) = take_token(&text(&line)).unwrap().unwrap();
             prop_assert_eq!(token.value, value);

@@ -1,4 +1,4 @@
-//! `domain-macro`: named lists of domains, and what `$NAME` stands for.
+//! `domain-macro`: named lists of domains, and the expansion of `$NAME`.
 
 use std::collections::HashMap;
 
@@ -8,13 +8,13 @@ use super::parser::Statement;
 use super::position::Text;
 use crate::diagnostic::{Diagnostic, Diagnostics, did_you_mean};
 
-/// A word with macros may stand for at most this many domains.
+/// The maximum number of domains that one word may expand to.
 const MAX_DOMAINS: usize = 200_000;
 
 /// All macros of a configuration.
 #[derive(Default)]
 pub(crate) struct Macros {
-    /// Name to the items of its list, not expanded yet.
+    /// The unexpanded items of each macro, by name.
     lists: HashMap<String, Vec<Text>>,
 }
 
@@ -26,7 +26,7 @@ impl Macros {
         for statement in statements {
             let Some((name, items)) = diagnostics.keep(definition(statement)) else { continue };
             if macros.lists.insert(name.as_str().to_owned(), items).is_some() {
-                let message = format!("macro `{}` is given twice: this list counts", name.as_str());
+                let message = format!("macro `{}` is given twice: this list is used", name.as_str());
                 diagnostics.warning(&name, message);
             }
             names.push(name);
@@ -40,15 +40,16 @@ impl Macros {
         macros
     }
 
-    /// The patterns that an argument stands for; several only if it has macros in it.
+    /// Expands an argument into domain patterns. There is more than one only if the argument
+    /// contains macros.
     pub(crate) fn patterns(&self, text: &Text) -> Result<Vec<DomainPattern>, Diagnostic> {
         let wrong = |message: String| Diagnostic::error(text, message);
         let words = self.words(text.as_str(), &mut Vec::new()).map_err(wrong)?;
         words.iter().map(|word| DomainPattern::parse(word).map_err(wrong)).collect()
     }
 
-    /// Replaces every `$NAME` of a word by each item of its list: the product, if there are
-    /// several.
+    /// Replaces every `$NAME` in a word with each item of its list. Several macros give their
+    /// Cartesian product.
     fn words(&self, word: &str, open: &mut Vec<String>) -> Result<Vec<String>, String> {
         let mut words = vec![String::new()];
         let mut rest = word;
@@ -64,7 +65,8 @@ impl Macros {
         Ok(words)
     }
 
-    /// The expanded items of a macro. `open` are the macros being expanded.
+    /// The expanded items of a macro. `open` holds the macros that are being expanded, to detect
+    /// recursion.
     fn list(&self, name: &str, open: &mut Vec<String>) -> Result<Vec<String>, String> {
         let Some(items) = self.lists.get(name) else {
             let near = did_you_mean(name, self.lists.keys().map(String::as_str));
@@ -85,7 +87,7 @@ impl Macros {
     }
 }
 
-/// Puts each of `tails` behind each of `words`.
+/// Replaces `words` with every concatenation of a word and a tail.
 fn append(words: &mut Vec<String>, tails: &[String]) -> Result<(), String> {
     bounded(words.len().saturating_mul(tails.len()))?;
     let product = words.iter().flat_map(|w| tails.iter().map(move |tail| format!("{w}{tail}")));
@@ -95,7 +97,7 @@ fn append(words: &mut Vec<String>, tails: &[String]) -> Result<(), String> {
 
 fn bounded(number: usize) -> Result<(), String> {
     if number > MAX_DOMAINS {
-        return Err(format!("this stands for more than {MAX_DOMAINS} domains"));
+        return Err(format!("this expands to more than {MAX_DOMAINS} domains"));
     }
     Ok(())
 }
@@ -104,7 +106,7 @@ fn is_name_character(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
-/// Name and items of one definition.
+/// Parses one definition into its name and items.
 fn definition(statement: &Statement) -> Result<(Text, Vec<Text>), Diagnostic> {
     let (name, first) = lexer::split_word(&statement.rest);
     if name.is_empty() || first.is_empty() {
@@ -112,7 +114,7 @@ fn definition(statement: &Statement) -> Result<(Text, Vec<Text>), Diagnostic> {
         return Err(Diagnostic::error(&statement.keyword, message));
     }
     if !name.as_str().chars().all(is_name_character) {
-        return Err(Diagnostic::error(&name, "a macro's name has letters, digits and _ only"));
+        return Err(Diagnostic::error(&name, "a macro name may contain only letters, digits and _"));
     }
     let lines = 1 + statement.continued.len();
     let mut items = Vec::new();

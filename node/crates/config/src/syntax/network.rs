@@ -1,4 +1,5 @@
-//! Addresses as the language writes them: abbreviated networks, listeners, domain patterns.
+//! Parsing of network addresses in the configuration: abbreviated networks, listen addresses and
+//! domain patterns.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -6,7 +7,7 @@ use ipnet::IpNet;
 
 use crate::settings::ProxyServer;
 
-/// The port of a listener that names none.
+/// The default port of a listener.
 const SMTP_PORT: u16 = 25;
 
 /// Reads an address or a network, abbreviated forms included: `10/8`, `0/0`, `10.1.0/24`, `::1`.
@@ -25,7 +26,7 @@ pub(crate) fn parse_network(text: &str) -> Result<IpNet, String> {
     IpNet::new(address, prefix).map(|net| net.trunc()).map_err(|_| wrong())
 }
 
-/// `10`, `10.1`, `10.1.0` or all four numbers; missing ones are 0.
+/// Parses `10`, `10.1`, `10.1.0` or all four octets. Missing octets are 0.
 fn parse_short_ipv4(text: &str) -> Option<Ipv4Addr> {
     let mut octets = [0u8; 4];
     let parts: Vec<&str> = text.split('.').collect();
@@ -41,15 +42,15 @@ fn parse_short_ipv4(text: &str) -> Option<Ipv4Addr> {
     Some(Ipv4Addr::from(octets))
 }
 
-/// Does the network hold this address? `0/0` holds every address of both families.
+/// Whether the network contains the address. `0/0` contains every address of both families.
 #[must_use]
 pub(crate) fn holds(network: &IpNet, address: IpAddr) -> bool {
     let everything = network.prefix_len() == 0 && network.addr().is_ipv4();
     everything || network.contains(&address.to_canonical())
 }
 
-/// Reads where to listen: `1.2.3.4:25`, `0/0:25` (all of IPv4), `[::1]:25`, `[::]:25` or
-/// `::/0:25` (all of IPv6). Without a port it is 25.
+/// Parses a listen address: `1.2.3.4:25`, `0/0:25` (all of IPv4), `[::1]:25`, `[::]:25` or
+/// `::/0:25` (all of IPv6). The default port is 25.
 pub(crate) fn parse_listen(text: &str) -> Result<SocketAddr, String> {
     let wrong = || format!("`{text}` is not ADDRESS:PORT, 0/0:PORT or [IPV6]:PORT");
     if let Ok(address) = text.parse::<SocketAddr>() {
@@ -72,7 +73,7 @@ pub(crate) fn parse_listen(text: &str) -> Result<SocketAddr, String> {
     if whole || network.prefix_len() == network.max_prefix_len() {
         return Ok(SocketAddr::new(network.addr(), port));
     }
-    Err("of networks, only 0/0 and ::/0 can be listened on: name one address".to_owned())
+    Err("the only networks that can be listened on are 0/0 and ::/0: give a single address".to_owned())
 }
 
 /// Reads where a proxy listens: `192.0.2.1:5000`, `[::1]:5000`, `proxy.example.com:5000`.
@@ -97,7 +98,7 @@ pub(crate) fn parse_proxy_client(text: &str) -> Result<SocketAddr, String> {
     named.ok_or_else(|| format!("`{text}` is not an address of the proxy, ADDRESS or ADDRESS:PORT"))
 }
 
-/// Lower case, and in the form of the DNS if it has other than ASCII letters.
+/// Converts a domain to lower case and, if it has non-ASCII characters, to Punycode.
 #[must_use]
 pub(crate) fn domain_to_ascii(domain: &str) -> Option<String> {
     let domain = domain.strip_suffix('.').unwrap_or(domain);
@@ -107,7 +108,8 @@ pub(crate) fn domain_to_ascii(domain: &str) -> Option<String> {
     idna::domain_to_ascii(domain).ok()
 }
 
-/// Can this stand as a host or domain name? Names in braces (`{sparkpost}`) and rollup names can.
+/// Validates and normalizes a host or domain name. Names in braces (`{sparkpost}`) and rollup names
+/// are valid.
 pub(crate) fn parse_host(text: &str) -> Result<String, String> {
     let wrong = || format!("`{text}` is not a host or domain name");
     let name = domain_to_ascii(text).ok_or_else(wrong)?;
@@ -119,7 +121,7 @@ pub(crate) fn parse_host(text: &str) -> Result<String, String> {
     if name.len() <= 253 && inner.split('.').all(label) { Ok(name) } else { Err(wrong()) }
 }
 
-/// Which domains a section or `relay-domain` is about.
+/// A pattern that selects domains, as used by `<domain>` and `relay-domain`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum DomainPattern {
     /// `*`.
@@ -187,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn listeners_name_an_address_or_a_whole_family() {
+    fn listen_address_is_one_address_or_a_whole_family() {
         for (text, expected) in [
             ("1.2.3.4:465", "1.2.3.4:465"),
             ("0/0:25", "0.0.0.0:25"),
@@ -208,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn proxies_listen_on_a_port_and_connect_from_an_address() {
+    fn parses_proxy_server_and_client_addresses() {
         for (text, expected) in [
             ("192.0.2.1:5000", "192.0.2.1:5000"),
             ("[2001:db8::1]:5000", "[2001:db8::1]:5000"),
@@ -234,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn domain_patterns_are_read() {
+    fn parses_domain_patterns() {
         use DomainPattern::{Any, Below, Exact, Literal, Within};
         for (text, expected) in [
             ("*", Any),
@@ -255,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_zero_network_of_ipv4_holds_both_families() {
+    fn only_the_ipv4_zero_network_contains_both_families() {
         let all = parse_network("0/0").unwrap();
         assert!(holds(&all, "::1".parse().unwrap()));
         let six = parse_network("::/0").unwrap();

@@ -1,6 +1,7 @@
-//! Lines to a tree of sections and statements, included files in place. What a statement means is
-//! not known here, but for `include`, for the lists of `domain-macro` that go on in the next line, for
-//! `<pattern-list>` at the end of a line, and for files with addresses, expressions and header lines.
+//! The parser: turns lines into a tree of sections and statements, with included files expanded in
+//! place. It does not interpret statements, except for `include`, `domain-macro` lists that
+//! continue on the next line, `<pattern-list>` at the end of a line, and directives that name files
+//! of addresses, regular expressions or header lines.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,25 +13,26 @@ use crate::flatten;
 use crate::schema::directive::{Scope, TagArgument};
 use crate::source::{Files, normalized, resolve};
 
-/// Files may include files this deep.
+/// The maximum nesting depth of included files.
 pub(crate) const MAX_INCLUDE_DEPTH: usize = 16;
-/// Pattern lists may stand in each other this deep.
+/// The maximum nesting depth of pattern lists.
 const MAX_LIST_DEPTH: usize = 16;
-/// All included files together have at most this many lines.
+/// The maximum total number of lines in all files.
 const MAX_LINES: usize = 5_000_000;
 
 /// A keyword and its value.
 #[derive(Clone, Debug)]
 pub(crate) struct Statement {
-    /// As written.
+    /// The keyword as written.
     pub(crate) keyword: Text,
-    /// What follows it on the line, without comment.
+    /// The rest of the line, without its comment.
     pub(crate) rest: Text,
-    /// Further lines of a `domain-macro`, or those of the file that it names.
+    /// The continuation lines of a `domain-macro`, or the lines of the file that the statement
+    /// names.
     pub(crate) continued: Vec<Text>,
 }
 
-/// A section and what stands in it.
+/// A section and its contents.
 #[derive(Clone, Debug)]
 pub(crate) struct Section {
     pub(crate) scope: Scope,
@@ -72,13 +74,13 @@ struct Parser<'a> {
     lines: usize,
 }
 
-/// The tag around `alias` lines in some files. They are those of the top level all the same.
+/// The tag that some files put around `alias` lines. These lines still belong to the top level.
 pub(crate) const ALIASES: &str = "aliases";
 
-/// A section whose closing tag has not come yet.
+/// A section whose closing tag has not been reached yet.
 struct Open {
     tag: Tag,
-    /// None for a tag that is unknown or in the wrong place: its body is skipped silently.
+    /// `None` for an unknown or misplaced tag, whose body is skipped without further errors.
     scope: Option<Scope>,
     body: Vec<Item>,
 }
@@ -95,7 +97,8 @@ impl Parser<'_> {
         items
     }
 
-    /// Comments may be in any encoding: nobody reads them here.
+    /// Reports the first line that is not UTF-8. Comments are ignored, so they may be in any
+    /// encoding.
     fn not_utf8(&mut self, file: &Path, content: &[u8]) {
         let is_bad = |line: &[u8]| {
             let text = line.split(|byte| *byte == b'#').next().unwrap_or_default();
@@ -159,7 +162,7 @@ impl Parser<'_> {
 
     fn is_shallow(&mut self, tag: &Tag, depth: usize) -> bool {
         if depth > MAX_LIST_DEPTH {
-            let message = format!("lists stand in each other more than {MAX_LIST_DEPTH} deep");
+            let message = format!("pattern lists are nested more than {MAX_LIST_DEPTH} deep");
             self.diagnostics.error(&tag.name, message);
         }
         depth <= MAX_LIST_DEPTH
@@ -180,7 +183,7 @@ impl Parser<'_> {
         false
     }
 
-    /// The lines that follow a list with a comma at its end.
+    /// Consumes the continuation lines of a list that ends with a comma.
     fn continuation(
         &mut self,
         first: &Text,
@@ -224,7 +227,8 @@ impl Parser<'_> {
         open.push(Open { tag, scope, body: Vec::new() });
     }
 
-    /// The scope of an opening tag; none when it is wrong here, which has then been said.
+    /// The scope that an opening tag starts. Reports an error and returns `None` if the tag is
+    /// invalid here.
     fn opened_scope(&mut self, tag: &Tag, outer: Scope) -> Option<Scope> {
         let name = tag.name.as_str();
         if outer == Scope::Global && name.eq_ignore_ascii_case(ALIASES) {
@@ -240,7 +244,7 @@ impl Parser<'_> {
         if !scope.allowed_in(outer) {
             let places: Vec<_> =
                 Scope::ALL.into_iter().filter(|o| scope.allowed_in(*o)).map(place).collect();
-            let message = format!("<{}> cannot stand {}", scope.tag(), place(outer));
+            let message = format!("<{}> is not allowed {}", scope.tag(), place(outer));
             let help = format!("it belongs {}", places.join(" or "));
             self.diagnostics.push(Diagnostic::error(&tag.name, message).with_help(help));
             return None;
@@ -265,15 +269,15 @@ impl Parser<'_> {
         let same = |o: &Open| o.tag.name.as_str().eq_ignore_ascii_case(name);
         let Some(depth) = open.iter().rposition(same) else {
             let expected = open.last().map(|o| format!("</{}> is expected", o.tag.name.as_str()));
-            let message = format!("</{name}> closes nothing");
+            let message = format!("</{name}> has no matching opening tag");
             let wrong = Diagnostic::error(&tag.name, message).with_optional_help(expected);
             return self.diagnostics.push(wrong);
         };
         while open.len() > depth + 1 {
-            let inner = open.pop().expect("there are more than depth + 1");
+            let inner = open.pop().expect("more than depth + 1 sections are open");
             let inner_name = inner.tag.name.as_str();
             let message = format!("<{inner_name}> is not closed before </{name}>");
-            let help = format!("</{name}> stands at {}", tag.name.position());
+            let help = format!("</{name}> is at {}", tag.name.position());
             self.diagnostics.push(Diagnostic::error(&inner.tag.name, message).with_help(help));
             close(inner, open, items);
         }
@@ -281,8 +285,8 @@ impl Parser<'_> {
         close(closed, open, items);
     }
 
-    /// The lines of a file that holds no configuration and is a part of it all the same. Without a name
-    /// there are none, which is found out elsewhere.
+    /// Reads the lines of a data file that has no directives but is part of the configuration.
+    /// Returns no lines if the name is missing, which is reported elsewhere.
     fn named_text(&mut self, name: &Text) -> Vec<Text> {
         let Ok(Some(token)) = lexer::take_rest(name) else { return Vec::new() };
         if token.value.is_empty() {
@@ -329,7 +333,7 @@ impl Parser<'_> {
     ) -> Result<Vec<PathBuf>, Diagnostic> {
         let at = &statement.rest;
         if !may_include(scope) {
-            let message = format!("include cannot stand {}", place(scope));
+            let message = format!("include is not allowed {}", place(scope));
             return Err(Diagnostic::error(&statement.keyword, message));
         }
         let token = lexer::take_rest(at).map_err(|e| Diagnostic::error(at, e.to_string()))?;
@@ -362,7 +366,7 @@ impl Parser<'_> {
             return Vec::new();
         }
         if self.including.len() > MAX_INCLUDE_DEPTH {
-            let message = format!("files include each other more than {MAX_INCLUDE_DEPTH} deep");
+            let message = format!("includes are nested more than {MAX_INCLUDE_DEPTH} deep");
             self.diagnostics.error(at, message);
             return Vec::new();
         }
@@ -376,7 +380,7 @@ impl Parser<'_> {
     }
 }
 
-/// Puts a closed section where it belongs.
+/// Appends a closed section to its parent.
 fn close(closed: Open, open: &mut [Open], items: &mut Vec<Item>) {
     let Open { tag, scope: Some(scope), body } = closed else { return };
     let outer = open.last_mut().map_or(items, |o| &mut o.body);
@@ -388,7 +392,8 @@ fn close(closed: Open, open: &mut [Open], items: &mut Vec<Item>) {
     outer.push(Item::Section(section));
 }
 
-/// `<pattern-list>` at the end of a line: the lines up to its closing tag are a list without a name.
+/// Detects `<pattern-list>` at the end of a line. It opens an unnamed nested list that extends to
+/// the closing tag.
 pub(crate) fn list_behind(text: &Text) -> Option<Tag> {
     let start = text.as_str().rfind('<').filter(|start| *start > 0)?;
     let tag = lexer::read_tag(&text.after(start)).ok()?;
@@ -400,7 +405,7 @@ fn is_keyword(statement: &Statement, name: &str) -> bool {
     statement.keyword.as_str().eq_ignore_ascii_case(name)
 }
 
-/// Does it name a file with a text that counts as a part of the configuration?
+/// Whether the statement names a data file that is part of the configuration.
 fn names_text(statement: &Statement, here: Scope) -> bool {
     match here {
         Scope::AddressList => is_keyword(statement, "address-file"),
@@ -413,7 +418,7 @@ fn names_text(statement: &Statement, here: Scope) -> bool {
     }
 }
 
-/// The sections in which the reference allows `include`.
+/// Whether the reference manual allows `include` in this section.
 const fn may_include(scope: Scope) -> bool {
     matches!(
         scope,

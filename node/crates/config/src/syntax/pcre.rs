@@ -1,9 +1,10 @@
-//! Expressions as PCRE reads them, for engines that give some of their signs another meaning.
+//! Translation of PCRE syntax for the Rust regex engines, which give some characters a different
+//! meaning.
 
-/// The expression in the words of the engines here.
+/// Translates a PCRE pattern for the Rust regex engines.
 ///
-/// There `\<` and `\>` are the ends of a word, which in PCRE are those signs themselves; and a bracket
-/// opens a class within a class, where PCRE has a bracket.
+/// In those engines `\<` and `\>` are word boundaries, and `[` inside a character class opens a
+/// nested class. In PCRE all three are literal characters.
 pub(crate) fn translated(pattern: &str) -> String {
     let mut text = String::with_capacity(pattern.len());
     let mut rest = pattern;
@@ -17,14 +18,14 @@ pub(crate) fn translated(pattern: &str) -> String {
     text
 }
 
-/// Copies so many bytes; gives what follows.
+/// Copies the first `bytes` bytes of the pattern unchanged and returns the rest.
 fn as_it_is<'a>(pattern: &'a str, bytes: usize, text: &mut String) -> &'a str {
     let (part, rest) = pattern.split_at(bytes);
     text.push_str(part);
     rest
 }
 
-/// A backslash, and the sign behind it.
+/// Translates a backslash and the character after it.
 fn escape<'a>(pattern: &'a str, text: &mut String) -> &'a str {
     match pattern[1..].chars().next() {
         Some('<' | '>') => as_it_is(&pattern[1..], 1, text),
@@ -33,10 +34,10 @@ fn escape<'a>(pattern: &'a str, text: &mut String) -> &'a str {
     }
 }
 
-/// All between brackets.
+/// Translates a bracketed character class.
 fn class<'a>(pattern: &'a str, text: &mut String) -> &'a str {
     let mut rest = as_it_is(pattern, 1, text);
-    // A closing bracket that stands first stands for itself.
+    // A closing bracket at the start of a class is literal.
     for sign in ['^', ']'] {
         if rest.starts_with(sign) {
             rest = as_it_is(rest, 1, text);
@@ -56,7 +57,7 @@ fn class<'a>(pattern: &'a str, text: &mut String) -> &'a str {
     rest
 }
 
-/// The length of `[:alpha:]` and its like at the start.
+/// The length of the POSIX class, such as `[:alpha:]`, at the start of the pattern.
 fn named(pattern: &str) -> Option<usize> {
     let name = pattern.strip_prefix("[:")?;
     let end = name.find(|c: char| !c.is_ascii_alphabetic() && c != '^')?;
@@ -69,7 +70,7 @@ mod tests {
     use crate::syntax::value::compile;
 
     #[test]
-    fn only_what_engines_read_differently_is_changed() {
+    fn only_syntax_that_differs_from_pcre_is_translated() {
         for (pattern, expected) in [
             ("", ""),
             (r"^421 \[TS01\] \d+$", r"^421 \[TS01\] \d+$"),
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn expressions_find_what_they_find_in_pcre() {
+    fn translated_patterns_match_as_in_pcre() {
         for (pattern, text, found) in [
             (r"\<.*\>: recipient", "550 <a@b.example>: Recipient address rejected", true),
             (r"\<.*\>: recipient", "550 a@b.example: Recipient address rejected", false),

@@ -1,5 +1,5 @@
-//! Where a word of a configuration file stands: file, line, column, and the line itself so that a
-//! message can show it.
+//! Source positions in configuration files: file, line and column, plus the text of the line so
+//! that diagnostics can show it.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -12,13 +12,13 @@ use std::sync::Arc;
 pub(crate) struct SourceLine {
     /// Name of the file as it was given or included.
     pub(crate) file: Arc<Path>,
-    /// Counted from 1.
+    /// The line number, starting at 1.
     pub(crate) number: u32,
     /// The line, comment included.
     pub(crate) text: Box<str>,
 }
 
-/// A place in a configuration file.
+/// A position in a configuration file.
 #[derive(Clone)]
 pub struct Position {
     line: Arc<SourceLine>,
@@ -50,7 +50,7 @@ impl Position {
         self.column
     }
 
-    /// The place so many characters further to the right in the same line.
+    /// The position `characters` columns to the right on the same line.
     #[must_use]
     pub fn right(&self, characters: u32) -> Self {
         Self { line: Arc::clone(&self.line), column: self.column.saturating_add(characters) }
@@ -96,11 +96,11 @@ impl Ord for Position {
     }
 }
 
-/// A piece of a line that knows where it stands.
+/// A span of a source line, which keeps its position for diagnostics.
 #[derive(Clone)]
 pub(crate) struct Text {
     line: Arc<SourceLine>,
-    /// Bytes of the line.
+    /// The byte range within the line.
     range: Range<usize>,
 }
 
@@ -111,7 +111,7 @@ impl Text {
         Self { line, range }
     }
 
-    /// A text that stands in no file, for instance a default of the table.
+    /// Creates a text that is not in any file, such as a default from the directive table.
     pub(crate) fn detached(origin: &str, text: &str) -> Self {
         let line = SourceLine { file: Path::new(origin).into(), number: 1, text: text.into() };
         Self::of_line(Arc::new(line))
@@ -125,13 +125,13 @@ impl Text {
         self.range.is_empty()
     }
 
-    /// Its first character.
+    /// The position of the first character.
     pub(crate) fn position(&self) -> Position {
         let column = self.line.text[..self.range.start].chars().count() + 1;
         Position { line: self.line.clone(), column: u32::try_from(column).unwrap_or(u32::MAX) }
     }
 
-    /// Its width in characters.
+    /// The width in characters.
     pub(crate) fn width(&self) -> usize {
         self.as_str().chars().count()
     }
@@ -142,18 +142,18 @@ impl Text {
         Self { line: self.line.clone(), range }
     }
 
-    /// All from byte `start`.
+    /// The part from byte `start` to the end.
     pub(crate) fn after(&self, start: usize) -> Self {
         self.part(start, self.range.len())
     }
 
-    /// From the start of this text to the end of `later`, which stands on the same line.
+    /// The span from the start of this text to the end of `later`, which must be on the same line.
     pub(crate) fn joined(&self, later: &Self) -> Self {
         let range = self.range.start..later.range.end.max(self.range.end);
         Self { line: self.line.clone(), range }
     }
 
-    /// Without blanks at both ends.
+    /// The text without leading and trailing whitespace.
     pub(crate) fn trim(&self) -> Self {
         let text = self.as_str();
         let start = text.len() - text.trim_start().len();
@@ -161,7 +161,7 @@ impl Text {
         self.part(start.min(end), end)
     }
 
-    /// Its parts between `separator`, trimmed.
+    /// Splits the text at `separator` and trims each part.
     pub(crate) fn split(&self, separator: char) -> Vec<Self> {
         let text = self.as_str();
         let mut parts = Vec::new();

@@ -1,33 +1,33 @@
-//! Regular expressions of which the first that matches counts.
+//! An ordered set of regular expressions in which the first match wins.
 //!
-//! They are compiled once per configuration. All that need neither look around nor back are looked
-//! for together in one pass over a text, so that a long list costs little.
+//! The expressions are compiled once per configuration. All that use neither look-around nor
+//! backreferences are matched together in a single pass, so that a long list is cheap.
 
 use fancy_regex::Regex;
 use regex::{RegexSet, RegexSetBuilder};
 
 use super::{pcre, value};
 
-/// Patterns with numbers; the one with the lowest comes first.
+/// Numbered patterns; the lowest number has the highest precedence.
 #[derive(Clone, Debug)]
 pub(crate) struct Patterns {
-    /// Patterns that are looked for together.
+    /// The patterns that are matched together in one pass.
     plain: RegexSet,
-    /// The number of each of them.
+    /// The number of each pattern in `plain`.
     plain_numbers: Vec<usize>,
-    /// The other ones.
+    /// The patterns that are matched one at a time, with their numbers.
     others: Vec<(usize, Regex)>,
 }
 
 impl Patterns {
-    /// Out of patterns that compile, in the order of their numbers.
+    /// Builds the set from valid patterns, which must be sorted by number.
     pub(crate) fn new<'a>(patterns: impl IntoIterator<Item = (usize, &'a str)>) -> Self {
         let is_plain = |(_, pattern): &(usize, &str)| set(&[*pattern]).is_some();
         let (plain, others): (Vec<_>, Vec<_>) = patterns.into_iter().partition(is_plain);
         let (plain_numbers, texts): (Vec<_>, Vec<_>) = plain.iter().copied().unzip();
         let mut others = compiled(&others);
         let Some(together) = set(&texts) else {
-            // Each one is small enough, and all together are not.
+            // Each pattern fits within the size limit, but the combined set does not.
             others.extend(compiled(&plain));
             others.sort_by_key(|(number, _)| *number);
             return Self { plain: RegexSet::empty(), plain_numbers: Vec::new(), others };
@@ -35,18 +35,19 @@ impl Patterns {
         Self { plain: together, plain_numbers, others }
     }
 
-    /// The number of the first one that matches.
+    /// The number of the first pattern that matches.
     pub(crate) fn first(&self, text: &str) -> Option<usize> {
         let plain = self.plain.matches(text).iter().next().map(|n| self.plain_numbers[n]);
         let before = |(number, _): &&(usize, Regex)| plain.is_none_or(|p| *number < p);
-        // A pattern that runs out of its backtracking limit does not match.
+        // A pattern that exceeds its backtracking limit counts as not matching.
         let matching = |(_, regex): &&(usize, Regex)| regex.is_match(text).unwrap_or(false);
         let other = self.others.iter().take_while(before).find(matching).map(|(number, _)| *number);
         other.or(plain)
     }
 }
 
-/// None when a pattern needs more than a set can do.
+/// Compiles the patterns into one `RegexSet`. Returns `None` if they need a feature that a set
+/// lacks.
 fn set(patterns: &[&str]) -> Option<RegexSet> {
     let patterns = patterns.iter().map(|pattern| pcre::translated(pattern));
     RegexSetBuilder::new(patterns).case_insensitive(true).build().ok()
@@ -66,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_pattern_that_matches_counts_whatever_it_needs() {
+    fn the_first_match_wins_across_plain_and_backtracking_patterns() {
         let patterns = numbered(&[
             "generating high volumes of.* complaints",
             "^421(?! 4\\.3)",
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_those_that_were_given() {
+    fn first_returns_the_number_that_the_caller_assigned() {
         let patterns = Patterns::new([(3, "a(?!b)"), (5, "b"), (9, "a")]);
         for (text, found) in [("ab", Some(5)), ("ac", Some(3)), ("c", None), ("acb", Some(3))] {
             assert_eq!(patterns.first(text), found, "{text}");

@@ -1,25 +1,26 @@
-//! Where something is posted: `http[s]://HOST[:PORT][/PATH]`.
+//! URLs of HTTP endpoints that data is posted to: `http[s]://HOST[:PORT][/PATH]`.
 
 use std::fmt;
 use std::str::FromStr;
 
 use super::host_port;
 
-/// The address of a web server's endpoint.
+/// The URL of an HTTP endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WebUrl {
-    /// `https`.
+    /// Whether the scheme is `https`.
     pub encrypted: bool,
-    /// A name or an address; IPv6 without brackets.
+    /// A host name or IP address; IPv6 without brackets.
     pub host: String,
-    /// Its port, told or usual.
+    /// The explicit port, or the scheme's default.
     pub port: u16,
     /// Path and query, beginning with a slash.
     pub path: String,
 }
 
 impl WebUrl {
-    /// Host and port as they stand in a URL and in `Host:`; the usual port is left out.
+    /// The host and port as written in a URL and in the `Host` header. The scheme's default port is
+    /// omitted.
     #[must_use]
     pub fn authority(&self) -> String {
         let host = match self.host.contains(':') {
@@ -33,7 +34,7 @@ impl WebUrl {
     }
 }
 
-/// Without the query, which may be a secret.
+/// Omits the query, which may contain a secret.
 impl fmt::Display for WebUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.encrypted { "https" } else { "http" };
@@ -46,7 +47,7 @@ impl FromStr for WebUrl {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("`{text}` is no URL like https://events.example.com/mail");
+        let wrong = || format!("`{text}` is not a URL such as https://events.example.com/mail");
         let (scheme, rest) = text.split_once("://").ok_or_else(wrong)?;
         let encrypted = match scheme.to_ascii_lowercase().as_str() {
             "https" => true,
@@ -59,7 +60,7 @@ impl FromStr for WebUrl {
         let end = rest.find(['/', '?']).unwrap_or(rest.len());
         let (authority, path) = rest.split_at(end);
         if authority.contains('@') {
-            return Err("a URL with a user is not taken: give `Authorization` as an extra header"
+            return Err("credentials in a URL are not supported: set `Authorization` as an extra header"
                 .to_owned());
         }
         // A colon within brackets is part of the address.
@@ -82,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_are_taken_apart() {
+    fn parses_valid_urls_and_rejects_invalid_ones() {
         for (text, expected) in [
             ("https://a.example", Some((true, "a.example", 443, "/"))),
             (
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_has_no_secrets_and_no_usual_port() {
+    fn display_omits_the_query_and_the_default_port() {
         for (text, shown) in [
             ("https://a.example:443/x?token=secret", "https://a.example/x"),
             ("http://[::2]:8080/", "http://[::2]:8080/"),

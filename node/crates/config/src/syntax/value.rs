@@ -1,4 +1,5 @@
-//! Arguments: from words to typed values, and the messages when they are not what was expected.
+//! Parsing of directive arguments into typed values, with error messages that say what was
+//! expected.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -14,10 +15,10 @@ use crate::model::tls_groups::KeyGroup;
 use crate::schema::directive::{Arg, Kind};
 use crate::settings::Rate;
 
-/// A checked argument.
+/// A parsed and validated argument.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Value {
-    /// `""`: nothing, which also takes an inherited value away.
+    /// `""`: the empty value, which also clears an inherited value.
     Empty,
     Bool(bool),
     Integer(u64),
@@ -28,14 +29,14 @@ pub(crate) enum Value {
     Times(Vec<Duration>),
     Rate(Option<Rate>),
     DataRate(Option<Rate>),
-    /// Any kind that stays text, unquoted; a choice in lower case.
+    /// Any value that is kept as text, without quotes. A choice is in lower case.
     Text(String),
     List(Vec<String>),
     Groups(Vec<KeyGroup>),
     Address(IpAddr),
     Network(IpNet),
     Listen(SocketAddr),
-    /// None for `$macro`, which is expanded elsewhere.
+    /// A domain pattern; `None` if it contains a `$macro`, which is expanded later.
     Domain(Option<DomainPattern>),
     Records(Vec<RecordType>),
     /// A record type and the items of its field list.
@@ -43,7 +44,7 @@ pub(crate) enum Value {
     Options(Vec<(String, String)>),
 }
 
-/// An argument that is not what was expected.
+/// An invalid argument: its position and the error message.
 #[derive(Debug)]
 pub(crate) struct ValueError {
     pub(crate) at: Text,
@@ -56,16 +57,16 @@ impl ValueError {
     }
 }
 
-/// Arguments of one directive and what was left of the line.
+/// The parsed arguments of one directive, and the rest of the line.
 pub(crate) struct Taken {
     pub(crate) values: Vec<Value>,
-    /// Where each value stands.
+    /// The source text and position of each value.
     pub(crate) texts: Vec<Text>,
     pub(crate) rest: Text,
 }
 
-/// Reads the arguments that `args` asks for from `rest`. `is_directive` tells whether a word is
-/// another directive: such a word is never an optional argument.
+/// Parses the arguments that `args` describes from `rest`. `is_directive` returns whether a word is
+/// the name of another directive; such a word is never consumed as an optional argument.
 pub(crate) fn take_arguments(
     args: &'static [Arg],
     keyword: &Text,
@@ -95,7 +96,7 @@ pub(crate) fn take_arguments(
     Ok(taken)
 }
 
-/// `name FILE [PASSWORD]`.
+/// Formats a directive's syntax, such as `name FILE [PASSWORD]`.
 #[must_use]
 pub(crate) fn syntax(name: &str, args: &[Arg]) -> String {
     let mut text = name.to_owned();
@@ -106,7 +107,7 @@ pub(crate) fn syntax(name: &str, args: &[Arg]) -> String {
     text
 }
 
-/// Kinds whose value goes on to the end of the line.
+/// Whether a value of this kind extends to the end of the line.
 const fn takes_whole_line(kind: Kind) -> bool {
     matches!(
         kind,
@@ -149,13 +150,14 @@ fn pattern_stands_here(kind: Kind, text: &Text) -> bool {
     }
 }
 
-/// Checks a pattern; keeps it as text.
+/// Validates a regular expression and returns it as text.
 fn regex(token: &Token) -> Result<Value, String> {
     compile(&token.value)?;
     Ok(Value::Text(token.value.clone()))
 }
 
-/// Compiles a pattern of the language: case-insensitive, with a bound on its backtracking.
+/// Compiles a regular expression from the configuration: case-insensitive, with a backtracking
+/// limit.
 pub(crate) fn compile(pattern: &str) -> Result<fancy_regex::Regex, String> {
     fancy_regex::RegexBuilder::new(&pcre::translated(pattern))
         .case_insensitive(true)
@@ -164,7 +166,7 @@ pub(crate) fn compile(pattern: &str) -> Result<fancy_regex::Regex, String> {
         .map_err(|e| format!("not a regular expression: {e}"))
 }
 
-/// One word or quoted string.
+/// Parses a value that is a single word or quoted string.
 fn word(kind: Kind, token: &Token) -> Result<Value, String> {
     let text = token.value.as_str();
     if token.quoted && text.is_empty() && may_be_empty(kind) {
@@ -220,10 +222,10 @@ fn word(kind: Kind, token: &Token) -> Result<Value, String> {
 
 fn parse_socket(text: &str) -> Result<SocketAddr, String> {
     let found: Option<SocketAddr> = text.parse().ok().filter(|a: &SocketAddr| a.port() != 0);
-    found.ok_or_else(|| format!("`{text}` is no IP address with a port, as in 192.0.2.1:2526"))
+    found.ok_or_else(|| format!("`{text}` is not an IP address with a port, such as 192.0.2.1:2526"))
 }
 
-/// Kinds of which `""` is a value.
+/// Whether `""` is a valid value of this kind.
 const fn may_be_empty(kind: Kind) -> bool {
     matches!(
         kind,
@@ -239,7 +241,7 @@ const fn may_be_empty(kind: Kind) -> bool {
     )
 }
 
-/// All the rest of a line.
+/// Parses a value that extends to the end of the line.
 fn whole_line(kind: Kind, token: &Token) -> Result<Value, String> {
     let text = token.value.as_str();
     match kind {
@@ -262,7 +264,7 @@ fn whole_line(kind: Kind, token: &Token) -> Result<Value, String> {
     }
 }
 
-/// Words between commas; none may be empty, quotes around one are dropped.
+/// Parses a comma-separated list. Items may not be empty, and quotes around an item are removed.
 fn list(text: &str) -> Result<Vec<String>, String> {
     let items: Vec<String> = text.split(',').map(|i| unquoted(i.trim())).collect();
     if items.iter().any(String::is_empty) {
@@ -314,7 +316,7 @@ pub(crate) fn parse_integer(text: &str, min: u64, max: u64) -> Result<u64, Strin
     number.ok_or_else(|| format!("`{text}` is not {range}"))
 }
 
-/// Digits, then the unit behind them.
+/// Splits a text into its leading number and the unit that follows.
 fn split_number(text: &str) -> Option<(u64, &str)> {
     let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     Some((text[..end].parse().ok()?, &text[end..]))
@@ -365,7 +367,7 @@ pub(crate) fn parse_time(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_secs(seconds))
 }
 
-/// `[M]UNIT` of a rate.
+/// Parses the period of a rate, `[M]UNIT`.
 fn parse_period(text: &str) -> Option<Duration> {
     let (many, unit) = match split_number(text) {
         Some((many, unit)) => (many, unit),
@@ -408,7 +410,8 @@ fn parse_data_rate(text: &str) -> Result<Option<Rate>, String> {
     Ok((rate.events > 0).then_some(rate))
 }
 
-/// One of the words, in lower case; `true` and `false` stand for `yes` and `no`.
+/// Matches one of the choices and returns it in lower case. `true` and `false` are synonyms of
+/// `yes` and `no`.
 fn parse_choice(text: &str, choices: &[&str]) -> Result<String, String> {
     let synonym = match text.to_ascii_lowercase().as_str() {
         "true" => "yes",
@@ -440,7 +443,7 @@ fn parse_address(text: &str) -> Result<Value, String> {
     address.map_err(|_| format!("`{text}` is not an IP address"))
 }
 
-/// A mail address; only its rough shape is checked. A local part alone is one, too.
+/// Parses an email address, checking only its rough shape. A bare local part is also accepted.
 fn parse_email(text: &str) -> Result<Value, String> {
     let shape = !text.is_empty()
         && !text.contains(char::is_whitespace)

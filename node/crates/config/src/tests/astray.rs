@@ -1,25 +1,26 @@
-//! Names that nothing has, where that is no error in PowerMTA.
+//! Tests of the warnings about dangling names, which PowerMTA accepts silently.
 
 use super::*;
 
 #[test]
-fn sources_are_networks_or_named_somewhere() {
+fn a_source_must_be_a_network_or_be_referenced() {
     check_said(&[
         (
             "<source 10.0.0.300>\n</source>\n<source ::1/129>\n</source>",
             &[
-                "1:9 warning `10.0.0.300` is not an address or network such as 10.1.0/24: no client \
-                 comes from there",
+                "1:9 warning `10.0.0.300` is not an address or network such as 10.1.0/24: no \
+                 client can match this source",
                 "3:9 warning `::1/129` is not an address or network such as 10.1.0/24: no client \
-                 comes from there",
+                 can match this source",
             ],
         ),
-        ("<source {pikcup}>\n</source>", &["1:9 warning nobody has the source `{pikcup}`"]),
+        ("<source {pikcup}>\n</source>", &["1:9 warning the source `{pikcup}` is never used"]),
         ("<source customers>\n</source>\n<source {pickup}>\n</source>", &[]),
         ("<source 10.1>\n</source>\n<smtp-user u>\n password p\n source 10.1\n</smtp-user>", &[]),
         (
             "<source {pickup}>\n default-virtual-mta by-smtp-source-ip\n</source>",
-            &["2:22 warning files come in on no address: the default virtual MTA sends their mail"],
+            &["2:22 warning pickup files do not arrive on an IP address: the default virtual \
+                 MTA sends their mail"],
         ),
     ]);
     let help = first_help("<source {pikcup}>\n</source>");
@@ -27,7 +28,7 @@ fn sources_are_networks_or_named_somewhere() {
 }
 
 #[test]
-fn queues_that_are_no_domains_have_mail_put_into_them() {
+fn sections_for_unused_rollup_or_braced_queues_are_reported() {
     let section = |name: &str| {
         format!(
             "<mx-rollup-list>\n mx *.yahoodns.net yahoo.rollup\n</mx-rollup-list>\n\
@@ -43,14 +44,14 @@ fn queues_that_are_no_domains_have_mail_put_into_them() {
         [("yaho.rollup", Some("did you mean `yahoo.rollup`?")), ("{sparkpost}", None)]
     {
         let told =
-            format!("4:9 warning no mail is in a queue `{name}`: this section has no effect");
+            format!("4:9 warning no mail is routed to the queue `{name}`: this section has no effect");
         assert_eq!(said(&section(name)), [told]);
         assert_eq!(first_help(&section(name)).as_deref(), help);
     }
 }
 
 #[test]
-fn filters_of_accounting_files_name_who_sends() {
+fn queue_filters_must_name_an_existing_virtual_mta() {
     let with = |list: &str| {
         format!(
             "<acct-file a.csv>\n queue-filter {list}\n</acct-file>\n<virtual-mta news>\n</virtual-mta>\n\
@@ -58,7 +59,7 @@ fn filters_of_accounting_files_name_who_sends() {
         )
     };
     let queue = |name: &str, column: u32| {
-        format!("2:{column} warning there is no virtual MTA `{name}`: no row is about this queue")
+        format!("2:{column} warning there is no virtual MTA `{name}`: no record matches this queue")
     };
     check_said(&[
         (&with("!*/News, x.example, */new*, */{default}"), &[]),
@@ -67,13 +68,13 @@ fn filters_of_accounting_files_name_who_sends() {
     ]);
     let help = |name| first_help(&with(&format!("*/{name}")));
     assert_eq!(help("nwes").as_deref(), Some("did you mean `news`?"));
-    assert_eq!(help("all").as_deref(), Some("this is a pool: name the members that send"));
+    assert_eq!(help("all").as_deref(), Some("this is a pool: name its member virtual MTAs instead"));
 }
 
 #[test]
-fn names_in_commands_and_destinations_say_something_of_the_message() {
+fn unknown_variables_in_commands_and_destinations_are_reported() {
     let said = |name: &str| {
-        format!("warning `{name}` says nothing of a message, and is left as it stands")
+        format!("warning `{name}` is not a message variable and is not expanded")
     };
     check_said(&[
         (
@@ -88,8 +89,8 @@ fn names_in_commands_and_destinations_say_something_of_the_message() {
 }
 
 #[test]
-fn names_in_notices_of_failure_stand_for_something() {
-    let left = "stands for nothing, and is left as it is";
+fn unknown_variables_in_dsn_templates_are_reported() {
+    let left = "is not a template variable and is not expanded";
     let host = "dsn-failed-from-template ${host} <post@a.example>";
     check_said(&[
         (
@@ -102,7 +103,7 @@ fn names_in_notices_of_failure_stand_for_something() {
 }
 
 #[test]
-fn limits_on_source_addresses_are_about_some() {
+fn source_address_limits_must_cover_a_configured_address() {
     let limit =
         |network: &str| format!("<domain *>\nsource-ip-max-smtp-out {network} 5\n</domain>");
     let of_vmta = |network: &str| {
@@ -111,13 +112,14 @@ fn limits_on_source_addresses_are_about_some() {
             limit(network)
         )
     };
-    let nothing = "warning this limits nothing: no smtp-source-host is in 10.0.1.0/24";
+    let nothing = "warning this limit has no effect: no smtp-source-host is in 10.0.1.0/24";
     let of_all = "smtp-source-host 10.0.0.8 b.example\n";
     check_said(&[
         (&of_vmta("10.0.0.0/24"), &[]),
         (&of_vmta("0/0"), &[]),
         (&of_vmta("10.0.1.0/24"), &[&format!("4:24 {nothing}")]),
-        // The default virtual MTA sends from where the system chooses, unless it has an address, too.
+        // Without a top-level source address, the operating system chooses one for the default
+        // virtual MTA, so there is no warning.
         (&format!("{}\n{}", of_vmta("0/0"), limit("10.0.1.0/24")), &[]),
         (
             &format!("{of_all}{}\n{}", of_vmta("0/0"), limit("10.0.1.0/24")),

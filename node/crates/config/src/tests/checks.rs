@@ -1,4 +1,4 @@
-//! Checks of the configuration as a whole, and of the table against the code that reads it.
+//! Tests of cross-section validation, and of the directive table against the code that uses it.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +34,7 @@ fn names_must_exist() {
 }
 
 #[test]
-fn only_the_default_follows_the_address_on_which_a_message_came_in() {
+fn only_default_virtual_mta_accepts_by_smtp_source_ip() {
     let wrong = "error virtual MTA or pool `by-smtp-source-ip` does not exist";
     let domain = |directive: &str| format!("<domain *>\n {directive} by-smtp-source-ip\n</domain>");
     let list = "<pattern-list l>\n * virtual-mta=by-smtp-source-ip\n</pattern-list>";
@@ -47,12 +47,12 @@ fn only_the_default_follows_the_address_on_which_a_message_came_in() {
         ),
         (list, &[&format!("2:16 {wrong}")]),
     ]);
-    let help = "name one: by-smtp-source-ip is for default-virtual-mta only";
+    let help = "give a name: by-smtp-source-ip is for default-virtual-mta only";
     assert_eq!(first_help(&domain("reroute-to-virtual-mta")).as_deref(), Some(help));
 }
 
 #[test]
-fn names_of_sections_may_be_given_in_any_case() {
+fn section_references_are_case_insensitive() {
     let config = good(
         "<smtp-pattern-list Sbc-errors>\n reply /busy/ mode=backoff\n</smtp-pattern-list>\n\
          <virtual-mta MTA1>\n</virtual-mta>\n<virtual-mta mta2>\n</virtual-mta>\n\
@@ -63,7 +63,7 @@ fn names_of_sections_may_be_given_in_any_case() {
          smtp-listener 127.0.0.1:2525 source=inside\n\
          <domain *>\n smtp-pattern-list sbc-errors\n</domain>\n",
     );
-    assert_eq!(config.pools["p"].members, ["MTA1", "Mta2"], "the same spelling comes first");
+    assert_eq!(config.pools["p"].members, ["MTA1", "Mta2"], "an exact match takes precedence");
     let settings = config.queue("x.example", convoy_base::id::DEFAULT_VMTA);
     assert_eq!(settings.smtp_pattern_list.as_deref(), Some("Sbc-errors"));
 }
@@ -74,14 +74,14 @@ fn pools_and_virtual_mtas_do_not_clash() {
         (
             "<virtual-mta a>\n</virtual-mta>\n<virtual-mta-pool a>\n virtual-mta a\n\
           </virtual-mta-pool>",
-            &["3:19 error `a` is the name of a virtual MTA, too"],
+            &["3:19 error `a` is also the name of a virtual MTA"],
         ),
         ("<virtual-mta-pool p>\n</virtual-mta-pool>", &["1:19 error this pool has no members"]),
         (
             "<virtual-mta a>\n</virtual-mta>\n<virtual-mta-pool p>\n virtual-mta a\n<domain *>\n\
           </domain>\n</virtual-mta-pool>\n<virtual-mta-pool q>\n virtual-mta a\n<domain *>\n\
           </domain>\n</virtual-mta-pool>",
-            &["9:14 error `a` has settings from pool `p` already"],
+            &["9:14 error `a` already has settings from pool `p`"],
         ),
         (
             "<virtual-mta a>\n</virtual-mta>\n<virtual-mta-pool p>\n virtual-mta a\n virtual-mta a\n\
@@ -93,33 +93,33 @@ fn pools_and_virtual_mtas_do_not_clash() {
 }
 
 #[test]
-fn a_web_monitor_that_nobody_or_everybody_may_read_is_told() {
+fn a_web_monitor_open_to_no_client_or_all_clients_is_reported() {
     check_said(&[
         ("http-access 127.0.0.1 monitor", &[]),
         ("http-mgmt-port 0", &[]),
         (
             "http-mgmt-port 8081\nhttp-access 10/8 none",
-            &["1:1 warning the web monitor is not opened: nobody may read it"],
+            &["1:1 warning the web monitor is not started: no client is allowed to access it"],
         ),
-        // Who may read stands in the part that nodes share.
+        // In a cluster, the access rules are in the shared configuration.
         ("cluster-listener 127.0.0.1:2526\nhttp-mgmt-port 8081", &[]),
         (
             "http-access 0/0 monitor",
-            &["- warning everybody who can connect may read the web monitor"],
+            &["- warning anyone who can connect may read the web monitor"],
         ),
         (
             "http-access 10/8 admin\nhttp-access 0/0 operator",
-            &["- warning everybody who can connect may give commands to the web monitor"],
+            &["- warning anyone who can connect may send commands to the web monitor"],
         ),
         (
             "http-access 10/8 monitor\nhealth-listener 127.0.0.1",
-            &["- warning health-listener has port 8080: the web monitor is not opened"],
+            &["- warning health-listener uses port 8080: the web monitor is not started"],
         ),
     ]);
 }
 
 #[test]
-fn a_pattern_list_stands_above_its_source() {
+fn a_pattern_list_must_be_defined_above_its_source() {
     let list = "<pattern-list l>\n</pattern-list>\n";
     let source = "<source 0/0>\n pattern-list l\n</source>\n";
     let errors = |text: String| -> Vec<String> {
@@ -128,7 +128,7 @@ fn a_pattern_list_stands_above_its_source() {
     assert_eq!(errors(format!("{list}{source}")), Vec::<String>::new());
     assert_eq!(
         errors(format!("{source}{list}")),
-        ["2:15 error <pattern-list l> stands below this source",]
+        ["2:15 error <pattern-list l> is defined below this source",]
     );
     assert_eq!(errors(source.to_owned()), ["2:15 error pattern-list `l` does not exist"]);
 }
@@ -136,7 +136,7 @@ fn a_pattern_list_stands_above_its_source() {
 #[test]
 fn listeners_are_checked() {
     check_said(&[
-        ("smtp-listener 127.0.0.1:465 tls=yes", &["1:15 error TLS at once needs a certificate"]),
+        ("smtp-listener 127.0.0.1:465 tls=yes", &["1:15 error immediate TLS needs a certificate"]),
         (
             "smtp-listener 127.0.0.1:26\nsmtp-listener 127.0.0.1:26",
             &["2:15 warning 127.0.0.1:26 is given twice"],
@@ -149,14 +149,15 @@ fn listeners_are_checked() {
         (
             "smtp-ip 127.0.0.1\nsmtp-port 26",
             &[
-                "1:1 warning smtp-ip has no effect beside smtp-listener",
-                "2:1 warning smtp-port has no effect beside smtp-listener",
+                "1:1 warning smtp-ip has no effect when smtp-listener is used",
+                "2:1 warning smtp-port has no effect when smtp-listener is used",
             ],
         ),
         ("smtp-listener 127.0.0.1:0\nsmtp-listener 127.0.0.1:0", &[]),
         (
             "smtp-listener 10/8:25",
-            &["1:15 error of networks, only 0/0 and ::/0 can be listened on: name one address"],
+            &["1:15 error the only networks that can be listened on are 0/0 and ::/0: give a \
+                 single address"],
         ),
         (
             "<source 0/0>\n allow-starttls yes\n</source>",
@@ -165,7 +166,7 @@ fn listeners_are_checked() {
         (
             "smtp-server-tls-certificate /x\nsmtp-server-tls-allow-tlsv1.2 no\n\
           smtp-server-tls-allow-tlsv1.3 no",
-            &["3:1 error no version of TLS is left: TLS 1.2 and TLS 1.3 are both switched off"],
+            &["3:1 error no TLS version is enabled: TLS 1.2 and TLS 1.3 are both turned off"],
         ),
         (
             "smtp-listener 0/0:26\n<source 0/0>\n always-allow-relaying yes\n</source>",
@@ -180,15 +181,15 @@ fn listeners_are_checked() {
 }
 
 #[test]
-fn client_certificates_need_something_to_verify_them_by() {
-    let needs = "needs authorities to verify client certificates by";
+fn client_certificate_checks_need_a_ca_file() {
+    let needs = "needs CA certificates to verify client certificates against";
     let required = "smtp-server-tls-require-client-certificate";
     let all = format!("smtp-server-tls-certificate /x\n{required} yes");
     let section = |text: &str| format!("<smtp-listener 127.0.0.1:26>\n{text}\n</smtp-listener>");
     check_said(&[
         (&all, &[&format!("2:1 error {required} {needs}")]),
         (&format!("{all}\nsmtp-server-tls-ca-file /y"), &[]),
-        // Once, however many listeners there are.
+        // The error is reported once, regardless of the number of listeners.
         (
             &format!("{all}\nsmtp-listener 127.0.0.1:26\nsmtp-listener 127.0.0.1:27"),
             &[&format!("2:1 error {required} {needs}")],
@@ -210,9 +211,9 @@ fn client_certificates_need_something_to_verify_them_by() {
 }
 
 #[test]
-fn listeners_for_proxies_trust_somebody_and_not_everybody() {
-    let nobody = "error proxy-protocol trusts nobody: no client could connect";
-    let everybody = "warning every client is trusted to name any address as its own";
+fn proxy_protocol_listeners_must_trust_some_but_not_all_addresses() {
+    let nobody = "error proxy-protocol has no trusted source: no client could connect";
+    let everybody = "warning every client is trusted as a proxy and can claim any address";
     let line = "smtp-listener 127.0.0.1:26 proxy-protocol=yes";
     let section = "<smtp-listener 127.0.0.1:26>\n proxy-protocol yes\n</smtp-listener>";
     check_said(&[
@@ -227,9 +228,9 @@ fn listeners_for_proxies_trust_somebody_and_not_everybody() {
 }
 
 #[test]
-fn proxies_say_where_they_are_and_exclude_each_other() {
+fn incomplete_or_conflicting_proxy_settings_are_reported() {
     let line = "smtp-proxy-source-host 10.0.0.1 10.0.0.2:5000 192.0.2.1 a.example";
-    let beside = "has no effect beside smtp-proxy-source-host";
+    let beside = "has no effect when smtp-proxy-source-host is used";
     check_said(&[
         (
             "<proxy p>\n</proxy>",
@@ -273,7 +274,7 @@ fn a_configuration_without_log_and_listener_is_warned_about() {
 }
 
 #[test]
-fn users_can_log_in() {
+fn users_that_cannot_authenticate_are_errors() {
     check_said(&[
         ("<smtp-user u>\n</smtp-user>", &["1:12 error this user has no password"]),
         (
@@ -282,7 +283,7 @@ fn users_can_log_in() {
         ),
         (
             "<smtp-user u>\n authentication-method system\n</smtp-user>",
-            &["1:12 error authentication by accounts of the system is not available"],
+            &["1:12 error authentication against system accounts is not supported"],
         ),
     ]);
 }
@@ -296,8 +297,8 @@ fn accounting_fields_must_exist() {
             &[
                 "3:21 error unknown field `dlvTlsProtokol`",
                 "4:19 warning records of type tq have no field rcpt",
-                "5:16 warning `records` does not name b: these fields have no rows",
-                "6:11 error max-size is at least 1M",
+                "5:16 warning `records` does not include b: these fields are never written",
+                "6:11 error max-size must be at least 1M",
             ],
         ),
         (
@@ -314,12 +315,12 @@ fn accounting_fields_must_exist() {
             "<acct-file a>\n map-header-to-field t header_X-To rcpt\n move-interval 5m\n \
              count-moved-records no\n</acct-file>",
             &[
-                "2:22 warning `records` does not name t: these fields have no rows",
+                "2:22 warning `records` does not include t: these fields are never written",
                 "3:2 warning move-interval has no effect without move-to",
             ],
         ),
         ("<acct-file a>\n move-interval 5m\n move-to /done\n</acct-file>", &[]),
-        ("<acct-file |>\n</acct-file>", &["1:12 error a command is expected behind |"]),
+        ("<acct-file |>\n</acct-file>", &["1:12 error a command is expected after |"]),
         (
             "<acct-file a>\n records d, z\n</acct-file>",
             &["2:10 error `z` is not a record type: d, b, t, tq, r, rb, rs, f"],
@@ -330,7 +331,7 @@ fn accounting_fields_must_exist() {
 }
 
 #[test]
-fn record_types_have_all_names_of_the_manual() {
+fn record_types_accept_all_documented_names() {
     let config = good(
         "<acct-file a.csv>\n records delivery, bounced, received, F\n\
          map-header-to-field fbl header_X-To rcpt\n</acct-file>\n",
@@ -342,7 +343,7 @@ fn record_types_have_all_names_of_the_manual() {
 }
 
 #[test]
-fn filters_name_queues_as_they_are_called() {
+fn queue_filter_domains_are_converted_to_punycode() {
     let config = good(
         "<acct-file a.csv>\n queue-filter [*.]b\u{fc}cher.example/v1, !*.example/*, *\n\
          </acct-file>\n",
@@ -354,7 +355,7 @@ fn filters_name_queues_as_they_are_called() {
 }
 
 #[test]
-fn domain_settings_need_each_other() {
+fn inconsistent_domain_settings_are_reported() {
     check_said(&[
         (
             "<domain *>\n use-starttls no\n require-starttls yes\n</domain>",
@@ -362,7 +363,7 @@ fn domain_settings_need_each_other() {
         ),
         (
             "<domain *>\n disable-acct-records d,r\n</domain>",
-            &["2:23 warning records of type r belong to no queue: they stay"],
+            &["2:23 warning records of type r do not belong to a queue and are still written"],
         ),
         ("<domain *>\n disable-acct-records d,b,t,tq\n</domain>", &[]),
         ("<domain *>\n type file\n</domain>", &["2:7 error type file needs file-destination"]),
@@ -373,28 +374,30 @@ fn domain_settings_need_each_other() {
         ),
         (
             "<domain *>\n type http-delivery\n http-delivery-url hooks.example.com\n</domain>",
-            &["3:20 error `hooks.example.com` is no URL like https://events.example.com/mail"],
+            &["3:20 error `hooks.example.com` is not a URL such as \
+                 https://events.example.com/mail"],
         ),
         (
             "<domain *>\n type pipe\n command /opt/$user/run\n</domain>",
-            &["3:10 error which program is started cannot depend on the message"],
+            &["3:10 error the program name cannot depend on the message"],
         ),
         (
             "pickup /in /in",
-            &["- error pickup: files without a message need a directory of their own"],
+            &["- error pickup: the directory for invalid files must differ from the pickup \
+                 directory"],
         ),
         (
             "<domain *>\n connection-idle-timeout 11m\n</domain>",
-            &["2:26 error connection-idle-timeout is at most 10m"],
+            &["2:26 error connection-idle-timeout must be at most 10m"],
         ),
         (
             "<domain *>\n queue-to {Scheduled}\n</domain>",
-            &["2:11 error nothing is sent from `{Scheduled}`"],
+            &["2:11 error no mail is sent from the queue `{Scheduled}`"],
         ),
         (
             "<domain *>\n queue-to {sparkpost}\n</domain>\n<domain {sparkpost}>\n \
              auth-username SMTP_Injection\n</domain>",
-            &["2:11 error `{sparkpost}` is no domain: all mail that goes there bounces"],
+            &["2:11 error `{sparkpost}` is not a domain: all mail routed to it bounces"],
         ),
         (
             "<domain *>\n queue-to {sparkpost}\n</domain>\n<domain {sparkpost}>\n \
@@ -431,7 +434,7 @@ fn the_builtin_categories_cover_all_names() {
 }
 
 #[test]
-fn usual_replies_fall_into_the_right_category() {
+fn common_replies_get_the_expected_bounce_category() {
     let config = good("");
     for (text, category) in [
         ("5.1.1;smtp;550 5.1.1 <x@y>: Recipient address rejected: User unknown", "bad-mailbox"),
@@ -495,7 +498,7 @@ fn every_default_and_example_of_the_table_is_accepted() {
 }
 
 #[test]
-fn every_active_directive_of_queues_and_sources_has_a_known_default_or_none() {
+fn every_active_boolean_domain_or_source_directive_has_a_default() {
     for row in table::all().filter(|row| row.support == Support::Active) {
         let asked = row.scopes.iter().any(|s| matches!(s, Scope::Domain | Scope::Source));
         let switch = row.args.first().is_some_and(|arg| arg.label == "BOOLEAN");
@@ -506,13 +509,13 @@ fn every_active_directive_of_queues_and_sources_has_a_known_default_or_none() {
 }
 
 #[test]
-fn the_manual_has_every_directive_and_no_stray_request() {
+fn the_manual_has_every_directive_and_no_stray_roff_request() {
     let page = manual::manual();
     for row in table::all() {
         let name = row.name.replace('-', "\\-");
         assert!(page.contains(&format!(".B {name}")), "{}", row.name);
     }
-    // Lists of ciphers cannot be stretched to a margin, so lines are not.
+    // Long cipher lists cannot be justified, so the page is left-aligned.
     assert!(page.contains("\n.ad l\n"), "troff warns of lines that it cannot adjust");
     let requests =
         [".TH", ".ad", ".SH", ".TP", ".B", ".BR", ".br", ".PP", ".nf", ".fi", ".RS", ".RE"];

@@ -1,4 +1,4 @@
-//! What sources do with mail that comes in: suppression lists, groups, and headers that are added later.
+//! Tests of the settings for inbound mail: suppression lists, source groups, and included headers.
 
 use std::net::IpAddr;
 
@@ -7,7 +7,7 @@ use convoy_base::id::DEFAULT_VMTA;
 use super::*;
 use crate::settings::SourceGroup;
 
-/// A configuration with these files beside it.
+/// Loads a configuration with these files in the same directory.
 fn with_files(text: &str, files: &[(&str, &str)]) -> Loaded {
     let main = MemoryFiles::default().with("etc/config", format!("{QUIET}{text}"));
     let files = files.iter().fold(main, |files, (name, text)| files.with(*name, *text));
@@ -15,7 +15,7 @@ fn with_files(text: &str, files: &[(&str, &str)]) -> Loaded {
 }
 
 #[test]
-fn a_source_has_the_first_of_its_lists_that_holds_an_address() {
+fn the_first_suppression_list_that_contains_an_address_applies() {
     let text = "domain-macro ours one.example, two.example\n\
         <address-list a>\n address-file gone\n</address-list>\n\
         <address-list b>\n domain $ours\n address /^test-/\n address Dora # anywhere\n\
@@ -60,12 +60,12 @@ fn groups_have_limits() {
     assert_eq!((config.source_groups["a"], config.source_groups["b"]), (a, SourceGroup::default()));
     check_said(&[(
         "total-max-smtp-in 20\n<source-group a>\n reserved-smtp-in 20\n</source-group>",
-        &["- warning 20 inbound connections are reserved, and 20 allowed"],
+        &["- warning 20 inbound connections are reserved, and the total limit is 20"],
     )]);
 }
 
 #[test]
-fn virtual_mtas_have_their_own_headers_and_those_of_all() {
+fn virtual_mtas_get_global_own_and_pool_headers() {
     let text = "include-headers-from all\n\
         <virtual-mta v>\n include-headers-from own\n</virtual-mta>\n<virtual-mta w>\n\
         </virtual-mta>\n<virtual-mta-pool p>\n virtual-mta w\n virtual-mta w\n\
@@ -91,7 +91,7 @@ fn virtual_mtas_have_their_own_headers_and_those_of_all() {
     for (file, expected) in [
         ("no header", "etc/all:1:1: a header is expected: NAME: VALUE"),
         (" folded", "etc/all:1:1: a header is expected: NAME: VALUE"),
-        ("A: b\nX-Gr\u{fc}n: 1", "etc/all:2:1: a header has ASCII characters only"),
+        ("A: b\nX-Gr\u{fc}n: 1", "etc/all:2:1: a header may contain only ASCII characters"),
     ] {
         let loaded = with_files("include-headers-from all\n", &[("etc/all", file)]);
         let wrong = loaded.diagnostics.iter().find(|d| d.is_error()).expect("an error");
@@ -101,36 +101,36 @@ fn virtual_mtas_have_their_own_headers_and_those_of_all() {
 }
 
 #[test]
-fn aliases_are_whole_addresses() {
+fn aliases_need_complete_addresses() {
     check_said(&[
         ("alias info@x.example b@y.example\nalias root b@y.example", &[]),
         (
             "alias info@x.example b",
-            &["1:22 error `b` is no complete address: USER@DOMAIN is expected"],
+            &["1:22 error `b` is not a complete address: USER@DOMAIN is expected"],
         ),
         (
             "alias info@x.example b@y.example, c d@y.example",
-            &["1:35 error `c d@y.example` is no complete address: USER@DOMAIN is expected"],
+            &["1:35 error `c d@y.example` is not a complete address: USER@DOMAIN is expected"],
         ),
         (
             "alias a@b@c b@y.example",
-            &["1:7 error `a@b@c` is no complete address: USER@DOMAIN is expected"],
+            &["1:7 error `a@b@c` is not a complete address: USER@DOMAIN is expected"],
         ),
     ]);
 }
 
 #[test]
-fn a_spool_that_is_not_used_is_told() {
+fn an_unused_spool_is_reported() {
     check_said(&[
         ("spool /a\n<spool /a>\n</spool>", &[]),
         (
             "spool /a\n<spool /b>\n</spool>",
-            &["1:7 warning this spool is not used: <spool /b> comes first"],
+            &["1:7 warning this spool is not used: <spool /b> takes precedence"],
         ),
         (
             "<spool /a>\n</spool>\n<spool /b>\n</spool>",
-            &["3:8 warning this spool is not used: there is one store, in the first directory \
-                 named"],
+            &["3:8 warning this spool is not used: there is only one store, in the first spool \
+                 directory"],
         ),
     ]);
 }
@@ -152,7 +152,7 @@ fn a_store_may_have_a_limit_on_recipients() {
 }
 
 #[test]
-fn domains_to_look_up_ahead_are_in_a_file() {
+fn precached_domains_are_read_from_a_file() {
     let text = "<dns>\n precached-domains-file hot\n precached-max-domains 2\n</dns>";
     let domains = |file: &str| {
         let loaded = with_files(text, &[("etc/hot", file)]);
@@ -163,7 +163,7 @@ fn domains_to_look_up_ahead_are_in_a_file() {
     assert_eq!(domains("# ours\nA.example\n\nb.example\n"), (both.clone(), vec![]));
     let (kept, said) = domains("a.example\nb.example\nc.example\nd.example\n");
     assert_eq!(kept, both);
-    assert_eq!(said, ["3:1 warning precached-max-domains allows 2: the rest is left out"]);
+    assert_eq!(said, ["3:1 warning precached-max-domains allows 2: the remaining domains are ignored"]);
     let (none, said) = domains("a b\n");
     assert_eq!((none, said.len()), (None, 1), "{said:?}");
 }

@@ -1,11 +1,11 @@
-//! A node's own file and what nodes share: what counts, and what is said.
+//! Tests of combining a node's own file with the shared configuration: precedence and diagnostics.
 
 use convoy_base::id::DEFAULT_VMTA;
 
 use super::*;
 use crate::split::{CLUSTER_FILE, NODE_FILE, split};
 
-/// A node's own file that has all that it needs.
+/// A minimal node-local file that produces no warnings.
 const OWN: &str = "log-file l\nsmtp-listener 127.0.0.1:25\n";
 
 fn bundle(files: &[(&str, &str)]) -> Bundle {
@@ -23,7 +23,7 @@ fn both(own: &str, shared: &str) -> Config {
     loaded.config.unwrap_or_else(|| panic!("{}", printed(&loaded.diagnostics)))
 }
 
-/// `FILE:LINE:COLUMN severity message`.
+/// The diagnostics for both parts, each as `FILE:LINE:COLUMN severity message`.
 fn told(own: &str, shared: &str) -> Vec<String> {
     let diagnostics = loaded(own, &[("cluster.conf", shared)], Some(7)).diagnostics;
     let place = |d: &Diagnostic| {
@@ -33,7 +33,7 @@ fn told(own: &str, shared: &str) -> Vec<String> {
 }
 
 #[test]
-fn both_parts_make_one_configuration() {
+fn both_parts_are_merged_into_one_configuration() {
     let own = "log-file l\nspool /data\n<smtp-listener 127.0.0.1:2525>\nsource customers\n\
                </smtp-listener>\n";
     let shared = "postmaster a@b.example\n<source customers>\nrequire-auth yes\n</source>\n\
@@ -49,7 +49,7 @@ fn both_parts_make_one_configuration() {
 }
 
 #[test]
-fn what_the_node_says_of_itself_comes_first() {
+fn the_nodes_file_overrides_shared_values() {
     let shared = "host-name mail.example\nhost-name other.example\ntotal-max-smtp-in 100\n\
                   name-server 192.0.2.1\n";
     let config = both(&format!("{OWN}host-name mx1.example\ntotal-max-smtp-in 9\n"), shared);
@@ -60,7 +60,7 @@ fn what_the_node_says_of_itself_comes_first() {
 }
 
 #[test]
-fn shared_directives_in_a_nodes_own_file_are_passed_over_with_a_warning() {
+fn shared_directives_in_a_nodes_own_file_are_ignored_with_a_warning() {
     let own = format!(
         "{OWN}postmaster x@y.example\n<domain *>\nmax-smtp-out 3\n</domain>\n\
          log-rotate 5 relay-domain z.example\n"
@@ -71,7 +71,7 @@ fn shared_directives_in_a_nodes_own_file_are_passed_over_with_a_warning() {
             "node.conf:3:1 warning `postmaster` is taken from the cluster's configuration, \
              version 7",
             "node.conf:4:2 warning <domain *> is taken from the cluster's configuration, version 7",
-            "node.conf:7:14 warning `relay-domain` is read as a directive of its own",
+            "node.conf:7:14 warning `relay-domain` is read as a separate directive",
             "node.conf:7:14 warning `relay-domain` is taken from the cluster's configuration, \
              version 7",
         ]
@@ -91,7 +91,7 @@ fn node_local_directives_in_the_shared_part_are_errors() {
                   <transmissions-api-listener 10.0.0.1:8443>\n</transmissions-api-listener>\n\
                   </transmissions-api>\n";
     let errors: Vec<_> = told(OWN, shared).into_iter().filter(|l| l.contains(" error ")).collect();
-    let says = "is node-local: it stands in the file of each node";
+    let says = "is node-local: it belongs in each node's own file";
     assert_eq!(
         errors,
         [
@@ -123,7 +123,7 @@ fn errors_of_both_parts_are_listed_and_names_are_looked_up_in_both() {
 }
 
 #[test]
-fn included_files_come_out_of_the_bundle() {
+fn included_files_are_read_from_the_bundle() {
     let files = [
         ("cluster.conf", "include conf.d/*.conf\n"),
         ("conf.d/a.conf", "postmaster a@b.example\ninclude more/x.conf\n"),
@@ -163,7 +163,7 @@ fn the_local_part_is_read_without_the_rest() {
     assert!(load_local(Path::new("node.conf"), &broken).config.is_none());
 }
 
-/// Files of a split configuration, by name.
+/// Splits a configuration. Returns the output files by name, and the summary lines.
 fn split_up(files: &[(&str, &str)]) -> (Vec<(String, String)>, Vec<String>) {
     let all = files.iter().fold(MemoryFiles::default(), |all, (n, t)| all.with(*n, *t));
     let parts =
@@ -176,7 +176,7 @@ fn file<'a>(files: &'a [(String, String)], name: &str) -> &'a str {
 }
 
 #[test]
-fn comments_go_with_what_they_stand_above() {
+fn comments_stay_with_the_lines_that_they_precede() {
     let text = "\
 # The log
 log-file /var/log/x   # behind
@@ -218,7 +218,7 @@ smtp-server-tls-certificate /etc/c/a.pem
 }
 
 #[test]
-fn included_files_stay_whole_unless_they_belong_to_both() {
+fn included_files_are_copied_unless_they_belong_to_both_sides() {
     let (files, told) = split_up(&[
         ("/etc/c/config", "include shared.conf\ninclude d/*.conf\ninclude /opt/isp.conf\n"),
         ("/etc/c/shared.conf", "<domain *>\ninclude ../up.conf\n</domain>\n"),
@@ -243,7 +243,7 @@ fn included_files_stay_whole_unless_they_belong_to_both() {
 }
 
 #[test]
-fn files_that_processors_name_are_taken_along() {
+fn files_that_processors_name_are_copied() {
     let (files, _) = split_up(&[
         ("/etc/c/config", "log-file l\nsmtp-listener 127.0.0.1:25\ninclude d/reports\n"),
         (
@@ -260,7 +260,7 @@ fn files_that_processors_name_are_taken_along() {
 }
 
 #[test]
-fn a_listener_in_a_shared_section_is_cut_out() {
+fn a_listener_in_a_shared_section_moves_to_the_node_file() {
     let text = "log-file l\n<transmissions-api>\napi-key k\n<transmissions-api-listener \
                 10.0.0.1:8443>\ntls-certificate a.pem\n</transmissions-api-listener>\n\
                 log-data yes\n</transmissions-api>\n";
@@ -275,7 +275,7 @@ fn a_listener_in_a_shared_section_is_cut_out() {
 }
 
 #[test]
-fn a_list_within_a_list_stays_in_its_section() {
+fn a_nested_pattern_list_stays_in_its_section() {
     let list = "<pattern-list l>\n* <pattern-list>\n* virtual-mta={default}\n</pattern-list>\n\
                 mail-from /x/ virtual-mta={default}\n</pattern-list>\n";
     let (files, told) = split_up(&[("/etc/c/config", &format!("log-file l\n{list}"))]);
@@ -295,7 +295,7 @@ fn a_file_with_errors_is_not_split() {
     assert!(errors[0].message.contains("rename it first"), "{}", errors[0]);
 }
 
-/// All that a configuration says, without positions.
+/// A dump of a configuration's effective settings, without positions.
 fn meaning(config: &Config) -> String {
     let queues = config.rules.domains.representatives();
     let shown = queues.iter().map(|(domain, vmta)| {
@@ -325,7 +325,7 @@ fn meaning(config: &Config) -> String {
 }
 
 #[test]
-fn a_split_configuration_means_the_same() {
+fn a_split_configuration_is_equivalent_to_the_original() {
     let samples = [
         include_str!("../fixtures/accounting.conf").to_owned(),
         include_str!("../fixtures/proxy.conf").to_owned(),
@@ -349,14 +349,14 @@ fn a_split_configuration_means_the_same() {
 }
 
 #[test]
-fn a_part_alone_is_known_as_one() {
+fn a_node_file_without_the_shared_part_is_marked_as_partial() {
     let own = format!("{OWN}cluster-listener 192.0.2.1:2526\n");
     let read = |text: &str| {
         let files = MemoryFiles::default().with("node.conf", text);
         load_own(Path::new("node.conf"), &files).config.map(|config| config.is_part)
     };
     assert_eq!(read(&own), Some(true));
-    // What it names may stand in the other part.
+    // The sections that it refers to may be in the shared part.
     let named = "<smtp-listener 127.0.0.1:26>\nsource customers\n</smtp-listener>\n";
     assert_eq!(read(&format!("{own}{named}")), Some(true));
     let secure = "<smtp-listener 127.0.0.1:465>\nimmediate-tls yes\n</smtp-listener>\n";
@@ -370,15 +370,15 @@ fn a_part_alone_is_known_as_one() {
     };
     assert_eq!(read(&api("")), Some(true));
     assert_eq!(read(&api("api-key k\n")), Some(false));
-    assert_eq!(read(&format!("{OWN}{named}")), None, "there is no other part");
+    assert_eq!(read(&format!("{OWN}{named}")), None, "without cluster-listener there is no shared part");
     assert_eq!(read(&format!("{own}<domain *>\nmax-smtp-out 7\n</domain>\n")), Some(false));
     assert_eq!(read(OWN), Some(false));
     assert!(!both(&own, "postmaster a@b.example\n").is_part);
-    assert!(both(&own, "# nothing\n").is_part, "clients would be refused for good");
+    assert!(both(&own, "# nothing\n").is_part, "clients would be rejected permanently");
 }
 
 #[test]
-fn a_part_alone_opens_the_listeners_that_need_nothing_of_the_other_part() {
+fn a_partial_configuration_opens_only_self_contained_listeners() {
     let listener = |port: u16, lines: &str| {
         format!("<smtp-listener 127.0.0.1:{port}>\n{lines}\n</smtp-listener>\n")
     };

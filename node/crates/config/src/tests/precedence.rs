@@ -1,11 +1,11 @@
-//! Which value wins.
+//! Tests of precedence between sections and levels.
 
 use convoy_base::id::DEFAULT_VMTA;
 
 use super::*;
 use crate::settings::{self, Interruption, Priority};
 
-/// `max-smtp-out` that a domain gets, for each case.
+/// Checks the effective `max-smtp-out` for each case of domain and virtual MTA.
 fn check_out(text: &str, cases: &[(&str, &str, u32)]) {
     let config = good(text);
     for (domain, vmta, expected) in cases {
@@ -20,7 +20,7 @@ fn section(domain: &str, out: u32) -> String {
 }
 
 #[test]
-fn the_most_specific_domain_wins_in_any_order_of_the_file() {
+fn the_most_specific_domain_wins_regardless_of_file_order() {
     let mut sections = [
         section("*", 1),
         section("*.com", 2),
@@ -76,7 +76,7 @@ fn a_repeated_section_is_merged_and_the_later_value_wins() {
 }
 
 #[test]
-fn a_virtual_mta_comes_before_its_pool_and_that_before_the_top_level() {
+fn a_virtual_mta_overrides_its_pool_which_overrides_the_top_level() {
     let text = format!(
         "{}{}<virtual-mta v>\n{}</virtual-mta>\n<virtual-mta w>\n</virtual-mta>\n\
          <virtual-mta-pool p>\n virtual-mta v\n virtual-mta w\n{}{}</virtual-mta-pool>\n",
@@ -98,7 +98,8 @@ fn a_virtual_mta_comes_before_its_pool_and_that_before_the_top_level() {
             ("x.pool.example", DEFAULT_VMTA, 1),
         ],
     );
-    // A level is looked through completely: its `*` comes before an exact domain above it.
+    // Each level is searched completely first: a virtual MTA's `*` beats an exact domain at the top
+    // level.
     let text = format!(
         "{}<virtual-mta v>\n{}</virtual-mta>\n",
         section("exact.example", 2),
@@ -108,7 +109,7 @@ fn a_virtual_mta_comes_before_its_pool_and_that_before_the_top_level() {
 }
 
 #[test]
-fn a_domain_written_out_comes_before_one_of_a_macro() {
+fn an_explicit_domain_overrides_one_from_a_macro() {
     let text = format!(
         "domain-macro big yahoo.example, aol.example\n{}{}",
         section("aol.example", 1),
@@ -118,7 +119,7 @@ fn a_domain_written_out_comes_before_one_of_a_macro() {
 }
 
 #[test]
-fn macros_combine_nest_and_go_on_in_the_next_line() {
+fn macros_combine_nest_and_continue_on_the_next_line() {
     let text = format!(
         "domain-macro isp yahoo,\n   # a comment between\n   ymail, # and one behind\n\n \
          rocketmail\ndomain-macro tld com, co.uk\ndomain-macro all $isp.$tld, *.$isp.test\n{}\
@@ -139,7 +140,7 @@ fn macros_combine_nest_and_go_on_in_the_next_line() {
 }
 
 #[test]
-fn sources_are_merged_from_wide_to_narrow_and_named_ones_come_first() {
+fn sources_merge_from_wide_to_narrow_and_named_sources_override_them() {
     let config = good(
         "<source 10.1.0/24>\n max-message-size 3M\n</source>\n\
          <source 0/0>\n max-message-size 1M\n log-commands yes\n smtp-service no\n</source>\n\
@@ -175,7 +176,7 @@ fn sources_are_merged_from_wide_to_narrow_and_named_ones_come_first() {
 }
 
 #[test]
-fn files_that_are_picked_up_come_from_no_network() {
+fn network_sources_do_not_apply_to_pickup_files() {
     let config = good(
         "<source 0/0>\n max-message-size 1M\n log-commands yes\n</source>\n\
          <source {pickup}>\n max-message-size 2M\n</source>\n",
@@ -241,14 +242,14 @@ fn relaying_is_for_local_names_listed_domains_and_addresses() {
 }
 
 #[test]
-fn effective_settings_are_listed_with_their_places() {
+fn effective_settings_are_listed_with_their_positions() {
     let config = good(
         "<domain *>\n retry-after 1m,5m\n auth-password secret\n use-starttls TRUE\n</domain>\n\
          <virtual-mta v>\n <domain a.example>\n  max-msg-per-hour 9\n  smtp-hosts \"\"\n \
          </domain>\n</virtual-mta>\n",
     );
     let shown = config.show_settings("a.example", "v");
-    assert!(shown.is_sorted_by(|a, b| a.0 < b.0), "sorted, and every name once");
+    assert!(shown.is_sorted_by(|a, b| a.0 < b.0), "sorted, with each name once");
     for (name, value, position) in [
         ("retry-after", "1m,5m", Some("config:2:2")),
         ("auth-password", "********", Some("config:3:2")),
@@ -268,7 +269,7 @@ fn effective_settings_are_listed_with_their_places() {
 }
 
 #[test]
-fn limits_on_volume_hold_in_backoff_mode_and_for_members_of_pools() {
+fn data_volume_limits_apply_in_backoff_mode_and_to_pool_members() {
     let config = good(
         "<domain *>\n max-data-volume-rate 10m/h\n</domain>\n\
          <domain slow.example>\n backoff-max-data-volume-rate 1m/h\n</domain>\n\
@@ -298,7 +299,7 @@ fn limits_on_volume_hold_in_backoff_mode_and_for_members_of_pools() {
 }
 
 #[test]
-fn limits_in_backoff_mode_are_those_of_normal_mode_where_none_is_stricter() {
+fn backoff_mode_uses_normal_limits_unless_its_own_are_set_or_stricter() {
     for (lines, usual, name, most) in [
         ("", "max-smtp-out", "max-smtp-out", Some(20)),
         ("max-smtp-out 7", "max-smtp-out", "max-smtp-out", Some(7)),
@@ -319,15 +320,15 @@ fn limits_in_backoff_mode_are_those_of_normal_mode_where_none_is_stricter() {
 }
 
 #[test]
-fn a_limit_for_hosts_names_hosts() {
+fn mx_connection_limit_warns_about_address_literals() {
     check_said(&[(
         "mx-connection-limit [192.0.2.0/24] 5\n",
-        &["1:21 warning no mail exchanger is called so: this line has no effect"],
+        &["1:21 warning an MX host name cannot be an address literal: this line has no effect"],
     )]);
 }
 
 #[test]
-fn a_queue_gives_way_as_far_as_its_domain_says() {
+fn priority_and_interruption_follow_the_domain_settings() {
     let (allow, at_once) =
         ("allow-priority-interruption", "allow-priority-interruption-during-transfer");
     let cases = [

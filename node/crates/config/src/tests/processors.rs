@@ -1,4 +1,4 @@
-//! `<bounce-processor>`, `<feedback-loop-processor>` and their addresses.
+//! Tests of `<bounce-processor>`, `<feedback-loop-processor>` and their address lists.
 
 use convoy_base::id::DEFAULT_VMTA;
 use convoy_message::RecordType;
@@ -7,7 +7,7 @@ use super::*;
 use crate::model::processors::Reads;
 use crate::settings::DeliveryType;
 
-/// A processor of this kind with these lines and this list.
+/// The text of a processor section of this kind, with these directives and this address list.
 fn processor(kind: &str, lines: &str, list: &str) -> String {
     format!(
         "<{kind}-processor>\n{lines}\n<address-list>\n{list}\n</address-list>\n</{kind}-processor>\n"
@@ -15,7 +15,7 @@ fn processor(kind: &str, lines: &str, list: &str) -> String {
 }
 
 #[test]
-fn mail_is_read_for_listed_addresses_in_the_order_of_the_file() {
+fn processors_match_their_listed_addresses_in_file_order() {
     let config = good(
         &[
             "domain-macro ours one.example, two.example\n",
@@ -40,9 +40,10 @@ fn mail_is_read_for_listed_addresses_in_the_order_of_the_file() {
     }
 }
 
-/// Strangers may leave mail where it is read, and nowhere else because of that.
+/// Any client may send to a processor's explicit addresses and domains, but its regular expressions
+/// and `*` must not allow relaying.
 #[test]
-fn a_processor_opens_no_relay() {
+fn a_processor_does_not_create_an_open_relay() {
     let list = "domain b.example\naddress fbl@x.example\naddress /^bounce/\ndomain *";
     let config = good(&processor("bounce", "", list));
     for (address, expected) in [
@@ -59,7 +60,7 @@ fn a_processor_opens_no_relay() {
 }
 
 #[test]
-fn what_becomes_of_mail_has_defaults() {
+fn delivery_of_matched_and_unmatched_mail_has_defaults() {
     let fate = |lines: &str| {
         let config = good(&processor("bounce", lines, "domain b.example"));
         let one = config.processors.of("a", "b.example").next().unwrap().clone();
@@ -74,13 +75,13 @@ fn what_becomes_of_mail_has_defaults() {
 }
 
 #[test]
-fn complaints_are_no_notices() {
+fn a_feedback_loop_processor_does_not_suppress_dsns() {
     let config = good(&processor("feedback-loop", "", "domain b.example"));
     assert!(!config.processors.end_notices_to("a", "b.example"));
 }
 
 #[test]
-fn mail_that_was_read_ends_whatever_is_said_of_other_domains() {
+fn processed_mail_is_discarded_regardless_of_domain_settings() {
     let config =
         good("<domain *>\n type file\n file-destination /tmp/x\n max-smtp-out 1\n</domain>");
     for reads in [Reads::Bounces, Reads::Complaints] {
@@ -92,25 +93,25 @@ fn mail_that_was_read_ends_whatever_is_said_of_other_domains() {
 }
 
 #[test]
-fn addresses_are_complete_and_lists_have_a_place() {
+fn incomplete_addresses_and_misplaced_lists_are_reported() {
     check_said(&[
         (
             "<bounce-processor>\n forward-errors-to postmaster\n forward-unmatched-to a@{b}\n\
              <address-list>\n address bounce\n address a:b@x.example\n</address-list>\n\
              </bounce-processor>",
             &[
-                "2:20 error `postmaster` is no complete address: USER@DOMAIN is expected",
-                "3:23 error `a@{b}` is no complete address: USER@DOMAIN is expected",
+                "2:20 error `postmaster` is not a complete address: USER@DOMAIN is expected",
+                "3:23 error `a@{b}` is not a complete address: USER@DOMAIN is expected",
                 "6:10 error `a:b@x.example` is neither USER@DOMAIN nor USER",
             ],
         ),
         (
             "<bounce-processor>\n</bounce-processor>",
-            &["1:18 warning <bounce-processor> reads nothing: it has no addresses"],
+            &["1:18 warning <bounce-processor> processes no mail: it has no addresses"],
         ),
         (
             "<address-list>\n domain x.example\n</address-list>",
-            &["1:14 warning nothing uses an <address-list> without a name that stands here"],
+            &["1:14 warning an unnamed <address-list> at the top level is never used"],
         ),
         ("<address-list unsubscribed>\n domain x.example\n</address-list>", &[]),
         (
@@ -122,7 +123,7 @@ fn addresses_are_complete_and_lists_have_a_place() {
 }
 
 #[test]
-fn accounting_files_say_what_is_collected() {
+fn accounting_files_determine_the_collected_headers_and_arf_fields() {
     let config = good(
         "<acct-file a.csv>\n records f, rb\n record-fields f *, arf_Source-IP, header_X-A\n \
          record-fields rb header_x-id\n</acct-file>\n\
@@ -134,7 +135,7 @@ fn accounting_files_say_what_is_collected() {
     assert_eq!(config.accounting_headers(RecordType::RemoteBounce), ["x-id"]);
 }
 
-/// A configuration with these files beside it.
+/// Loads a configuration with these files in the same directory.
 fn with_files(text: &str, files: &[(&str, &str)]) -> Loaded {
     let main = MemoryFiles::default().with("etc/config", format!("{QUIET}{text}"));
     let files = files.iter().fold(main, |files, (name, text)| files.with(*name, *text));
@@ -142,7 +143,7 @@ fn with_files(text: &str, files: &[(&str, &str)]) -> Loaded {
 }
 
 #[test]
-fn a_file_of_addresses_belongs_to_the_configuration() {
+fn an_address_file_is_loaded_with_the_configuration() {
     let text = processor("bounce", "", "address-file lists/ours");
     let ours = "# ours\n\nBounce-1@x.example\r\nabuse\n";
     let loaded = with_files(&text, &[("etc/lists/ours", ours)]);
@@ -174,7 +175,7 @@ fn a_file_of_addresses_belongs_to_the_configuration() {
 }
 
 #[test]
-fn a_shared_configuration_takes_such_files_along() {
+fn a_bundle_needs_the_address_and_pattern_files() {
     let patterns = "<email-patterns>\nbody-pattern-file report\n</email-patterns>";
     let text = processor("bounce", patterns, "address-file /etc/ours");
     let bundle = |files: &[(&str, &str)]| {
@@ -187,7 +188,7 @@ fn a_shared_configuration_takes_such_files_along() {
 }
 
 #[test]
-fn expressions_for_reports_are_checked() {
+fn report_patterns_are_validated() {
     let said = |expression: &str| {
         let patterns =
             "<email-patterns>\nbody-pattern-file p\nlog-match-info yes\n</email-patterns>";
@@ -202,11 +203,11 @@ fn expressions_for_reports_are_checked() {
     let (found, wrong) = said("(?<r>\n");
     assert!(found == 0 && wrong.contains("etc/p:1:1: error: not a regular expression"), "{wrong}");
     let (found, useless) = said("from (?<dlvSourceIp>.*)\n");
-    assert!(found == 0 && useless.contains("finds nothing that a row could show"), "{useless}");
+    assert!(found == 0 && useless.contains("captures no field of an accounting record"), "{useless}");
 }
 
 #[test]
-fn mail_that_was_read_may_be_logged() {
+fn processed_mail_can_be_logged() {
     let config = good(
         "<domain {bounceProcessor}>\n log-messages yes\n type discard\n discard-as-bounce yes\n</domain>\n",
     );

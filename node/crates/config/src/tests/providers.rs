@@ -1,4 +1,4 @@
-//! What `deploy/sample/providers` does to mail for large providers.
+//! Tests of the sample configuration for large mailbox providers, `deploy/sample/providers`.
 
 use convoy_base::id::DEFAULT_VMTA;
 
@@ -8,7 +8,7 @@ use crate::model::smtp_patterns::{Course, ModeAction, ReplyRule};
 const FILE: &str = include_str!("../../../../../deploy/sample/providers");
 
 #[test]
-fn the_file_is_accepted_without_a_word() {
+fn the_file_loads_without_diagnostics() {
     let said = said(FILE);
     assert!(said.is_empty(), "{said:?}");
 }
@@ -16,7 +16,8 @@ fn the_file_is_accepted_without_a_word() {
 #[test]
 fn mail_for_a_provider_has_a_queue_with_its_limits() {
     let config = good(FILE);
-    // Exchangers of lowest preference; then the queue, its connections, and messages for each.
+    // Each case has the most preferred MX hosts, then the expected queue, connection limit,
+    // messages per connection and whether TLS is required.
     for (exchangers, queue, connections, messages, encrypted) in [
         ("gmail-smtp-in.l.google.com", "google", 5, 50, true),
         ("aspmx.l.google.com", "google", 5, 50, true),
@@ -46,7 +47,7 @@ fn mail_for_a_provider_has_a_queue_with_its_limits() {
 }
 
 #[test]
-fn every_queue_of_the_list_knows_the_replies() {
+fn every_rollup_queue_has_a_reply_pattern_list() {
     let config = good(FILE);
     let lines = FILE.lines().filter_map(|line| line.trim().strip_prefix("mx "));
     let queues: Vec<&str> = lines.filter_map(|line| line.split_whitespace().nth(1)).collect();
@@ -57,7 +58,8 @@ fn every_queue_of_the_list_knows_the_replies() {
     }
 }
 
-/// The address rests and the message waits, the queue goes slowly, or nothing.
+/// Summarizes a rule's effect: `blocked` (the source address is disabled and the message waits),
+/// `slower` (back-off mode), or empty for no rule.
 fn effect(rule: Option<&ReplyRule>) -> &'static str {
     let Some(actions) = rule.map(|rule| rule.actions) else { return "" };
     match (actions.disable_source, actions.mode, actions.course) {
@@ -68,7 +70,7 @@ fn effect(rule: Option<&ReplyRule>) -> &'static str {
 }
 
 #[test]
-fn replies_about_the_address_are_told_from_those_about_a_message() {
+fn replies_about_the_source_address_are_distinguished_from_those_about_a_message() {
     let config = good(FILE);
     let patterns = config.patterns_of(&config.queue("google.rollup", DEFAULT_VMTA)).unwrap();
     for (reply, expected) in REPLIES {

@@ -1,9 +1,10 @@
-//! Replies of large providers and common servers, and the categories that an operator expects.
+//! Tests that replies from large providers and common servers get the bounce category that an
+//! operator expects.
 
 use super::good;
 
 #[test]
-fn replies_of_the_world_fall_into_the_expected_category() {
+fn real_world_replies_get_the_expected_category() {
     let config = good("");
     for (text, category) in REPLIES {
         assert_eq!(config.bounce_category(text), *category, "{text}");

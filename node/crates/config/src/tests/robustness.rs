@@ -1,11 +1,11 @@
-//! Nothing that a file may contain makes the reader panic.
+//! Property tests: no file content makes the parser panic.
 
 use proptest::prelude::*;
 
 use super::*;
 use crate::schema::{directive, table};
 
-/// Lines that look like a configuration, whole and broken.
+/// Generates lines that resemble a configuration, both valid and malformed.
 fn line() -> impl Strategy<Value = String> {
     let names: Vec<&'static str> = table::all().map(|row| row.name).collect();
     let tags: Vec<&'static str> = directive::Scope::ALL.iter().map(|scope| scope.tag()).collect();

@@ -1,4 +1,5 @@
-//! Texts that must load exactly as printed, and whole configurations of the usual shapes.
+//! Tests of sample configurations: snippets that must load exactly as published, and typical
+//! complete files.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -92,14 +93,14 @@ fn submission_over_tls_with_two_directives_on_a_line() {
 
     let files = MemoryFiles::default().with("config", SUBMISSION_OVER_TLS);
     let loaded = load(Path::new("config"), &files);
-    let expected = "3:72 warning `smtp-server-tls-ciphers` is read as a directive of its own";
+    let expected = "3:72 warning `smtp-server-tls-ciphers` is read as a separate directive";
     assert_eq!(line_of(&loaded.diagnostics[0]), expected);
     let shown = printed(&loaded.diagnostics);
     assert!(!shown.contains("YourPasswordHere"), "{shown}");
 }
 
 #[test]
-fn a_server_that_files_its_mail() {
+fn a_server_that_delivers_to_files() {
     let config = good(include_str!("../fixtures/sink.conf"));
     let settings = config.queue("anything.example", DEFAULT_VMTA);
     let destination = "/var/spool/mail/inbound".to_owned();
@@ -121,7 +122,7 @@ fn a_server_that_files_its_mail() {
 }
 
 #[test]
-fn values_that_are_comments_are_missing_arguments() {
+fn a_value_that_starts_with_a_comment_sign_is_a_missing_argument() {
     let files = MemoryFiles::default().with("config", include_str!("../fixtures/submission.conf"));
     let loaded = load(Path::new("config"), &files);
     assert!(loaded.config.is_none());
@@ -188,7 +189,7 @@ fn accounting_files_of_all_kinds() {
 }
 
 #[test]
-fn proxies_and_a_virtual_mta_in_two_places() {
+fn a_virtual_mta_defined_in_two_sections_gets_its_proxy() {
     let config = good(include_str!("../fixtures/proxy.conf"));
     let [source] = &config.vmtas["prox01"].source_hosts[..] else { panic!("one source") };
     assert_eq!(source.address.to_string(), "198.51.100.1");
@@ -197,7 +198,8 @@ fn proxies_and_a_virtual_mta_in_two_places() {
     assert!(config.vmtas.contains_key(DEFAULT_VMTA));
 }
 
-/// The sources of a virtual MTA: the address that receivers see, and how its proxy is reached.
+/// Formats the sources of a virtual MTA: the address that receivers see, and how its proxy is
+/// reached.
 fn ways(config: &Config, vmta: &str) -> Vec<String> {
     let sources = config.vmtas[vmta].source_hosts.iter();
     let shown = sources.map(|SourceHost { address, way, .. }| match way {
@@ -210,7 +212,7 @@ fn ways(config: &Config, vmta: &str) -> Vec<String> {
 }
 
 #[test]
-fn proxies_of_the_top_level_hold_unless_a_virtual_mta_says_otherwise() {
+fn top_level_proxies_apply_unless_a_virtual_mta_overrides_them() {
     let vmta = |name: &str, lines: &str| format!("<virtual-mta {name}>\n{lines}\n</virtual-mta>\n");
     let line = "smtp-proxy-source-host 10.0.0.8 10.0.0.1:5000 192.0.2.8 line.example";
     let vmtas = [
@@ -285,7 +287,7 @@ fn minutes(n: u64) -> Duration {
 }
 
 #[test]
-fn without_listeners_old_lines_say_where_to_listen() {
+fn smtp_ip_and_smtp_port_apply_without_listeners() {
     for (lines, expected) in [
         ("", "127.0.0.1:25"),
         ("smtp-port 2525", "127.0.0.1:2525"),
@@ -300,7 +302,7 @@ fn without_listeners_old_lines_say_where_to_listen() {
 }
 
 #[test]
-fn clients_wait_for_a_place_where_the_listener_or_all_say_so() {
+fn await_slot_of_a_listener_overrides_the_global_setting() {
     let section = |port: u16, line: &str| {
         format!("<smtp-listener 127.0.0.1:{port}>\n{line}\n</smtp-listener>\n")
     };
@@ -314,7 +316,7 @@ fn clients_wait_for_a_place_where_the_listener_or_all_say_so() {
 }
 
 #[test]
-fn listeners_have_tls_of_their_own() {
+fn listeners_can_override_the_global_tls_settings() {
     let config = good(
         "smtp-server-tls-certificate /g.pem\nsmtp-server-tls-allow-tlsv1.2 no\n\
          smtp-listener [::1]:25 source=inside\n<source inside>\n</source>\n\
@@ -334,7 +336,7 @@ fn listeners_have_tls_of_their_own() {
 }
 
 #[test]
-fn listeners_have_proxies_of_their_own() {
+fn listeners_can_override_the_trusted_proxies() {
     let config = good(
         "proxy-trusted-source 10.0.0.0/24\nproxy-trusted-source 2001:db8::/64\n\
          smtp-listener 127.0.0.1:25\nsmtp-listener 127.0.0.1:26 proxy-protocol=yes\n\
@@ -358,7 +360,7 @@ fn listeners_have_proxies_of_their_own() {
 }
 
 #[test]
-fn health_is_told_where_it_is_configured() {
+fn health_listener_is_optional_and_defaults_to_port_8080() {
     let at = |text: &str| good(text).server.health_listener.map(|address| address.to_string());
     assert_eq!(at(""), None);
     assert_eq!(at("health-listener [::1]:9000").as_deref(), Some("[::1]:9000"));
@@ -377,7 +379,7 @@ fn routes_names_and_addresses() {
     assert_eq!(servers, ["10.0.0.1:53", "127.0.0.1:5353"]);
     let a = &config.vmtas["a"];
     let hosts: Vec<_> = a.source_hosts.iter().map(|h| h.address.to_string()).collect();
-    assert_eq!(hosts, ["10.0.0.9", "10.0.0.10"], "a network names its host addresses");
+    assert_eq!(hosts, ["10.0.0.9", "10.0.0.10"], "a network expands to its host addresses");
     assert_eq!((a.host_name.as_deref(), a.max_smtp_out), (Some("a.example"), Some(7)));
     let d = config.queue("d.example", "a");
     assert_eq!(d.smtp_hosts[0][0].target, RouteTarget::Address("127.0.0.1".parse().unwrap()));

@@ -1,11 +1,11 @@
-//! `<pattern-list>`: what is said of wrong lines, and what right ones choose.
+//! Tests of `<pattern-list>`: diagnostics for invalid lines, and what valid lines select.
 
 use super::*;
 use crate::model::pattern_list::Letter;
 
 const VMTAS: &str = "<virtual-mta news>\n</virtual-mta>\n<virtual-mta other>\n</virtual-mta>\n";
 
-/// What the list `l` of a configuration chooses for a message with this header `X-Kind`.
+/// The virtual MTA that the list `l` selects for a message whose `X-Kind` header is `kind`.
 fn chosen(config: &Config, kind: &str, sender: &str, recipient: &str) -> Option<String> {
     let header = |name: &str| (name == "x-kind").then(|| format!(" {kind}"));
     let recipients = [recipient.to_owned()];
@@ -25,12 +25,12 @@ fn names_and_results_are_checked() {
             &["2:31 error virtual MTA or pool `nwes` does not exist"],
         ),
         ("* call-to: m", &["2:13 error pattern-list `m` does not exist"]),
-        ("rcpt-to /x/ call-to:l", &["2:22 error <pattern-list l> leads back to itself"]),
+        ("rcpt-to /x/ call-to:l", &["2:22 error <pattern-list l> calls itself, directly or indirectly"]),
         (
             "rcpt-to /x/ virtual-mta=news, recipient-priority=90",
             &[
-                "2:32 warning `recipient-priority` has no effect: mail of a queue goes out as it becomes \
-               due, and queue-priority says which queue comes first",
+                "2:32 warning `recipient-priority` has no effect: mail in a queue is sent as it \
+                 becomes due; use queue-priority to order queues",
             ],
         ),
         ("rcpt-to /x/ priority=101", &["2:23 error `101` is not a whole number from 0 to 100"]),
@@ -42,11 +42,11 @@ fn names_and_results_are_checked() {
         ("rcpt-to /x/ virtual-mta=", &["2:14 error `virtual-mta=` needs a value"]),
         (
             "* virtual-mta=news,virtual-mta=other",
-            &["2:33 error a line chooses one virtual MTA, or one list"],
+            &["2:33 error a line may select only one virtual MTA or one list"],
         ),
         (
             "header X-Kind /^news/ virtual-mta=news",
-            &["2:16 warning a header begins with the blank behind its colon"],
+            &["2:16 warning a header value begins with the space after its colon"],
         ),
         ("header X-Kind /^\\s*news/ virtual-mta=news", &[]),
     ] {
@@ -57,16 +57,16 @@ fn names_and_results_are_checked() {
 }
 
 #[test]
-fn lists_that_name_each_other_in_a_circle_are_refused() {
+fn lists_that_call_each_other_in_a_cycle_are_rejected() {
     check_said(&[(
         "<pattern-list a>\n mail-from /x/ call-to: b\n</pattern-list>\n\
          <pattern-list b>\n mail-from /x/ call-to=a\n</pattern-list>\n",
-        &["5:24 error <pattern-list a> leads back to itself"],
+        &["5:24 error <pattern-list a> calls itself, directly or indirectly"],
     )]);
 }
 
 #[test]
-fn a_list_may_stand_behind_a_pattern() {
+fn a_nested_list_may_follow_a_pattern() {
     let config = good(&format!(
         "{VMTAS}<virtual-mta-pool staff>\n virtual-mta other\n</virtual-mta-pool>\n\
          <pattern-list l>\n\
@@ -98,12 +98,12 @@ fn a_list_may_stand_behind_a_pattern() {
 }
 
 #[test]
-fn lists_stand_in_each_other_only_so_deep() {
+fn list_nesting_depth_is_limited() {
     let nested = |depth: usize| {
         let open = "* <pattern-list>\n".repeat(depth);
         let close = "</pattern-list>\n".repeat(depth);
         said(&format!("<pattern-list l>\n{open}{close}</pattern-list>\n"))
     };
     assert_eq!(nested(16), Vec::<String>::new());
-    assert_eq!(nested(30), ["18:4 error lists stand in each other more than 16 deep"]);
+    assert_eq!(nested(30), ["18:4 error pattern lists are nested more than 16 deep"]);
 }

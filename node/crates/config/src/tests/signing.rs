@@ -1,4 +1,4 @@
-//! `domain-key` and the directives of signatures.
+//! Tests of `domain-key` and the DKIM signing directives.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use convoy_mailauth::dkim::Canon;
 use super::*;
 use crate::settings::{Identity, Sign};
 
-/// Selectors and signing domains of the keys for a domain, best first.
+/// The keys that match a domain, as `selector@signing-domain`, in order of precedence.
 fn fitting(config: &Config, vmta: &str, domain: &str) -> Vec<String> {
     let fits = config.domain_keys.fitting(vmta, domain);
     fits.iter().map(|fit| format!("{}@{}", fit.key.selector, fit.domain)).collect()
 }
 
 #[test]
-fn the_first_key_in_the_file_counts_also_where_it_is_of_a_domain_above() {
+fn keys_match_in_file_order_including_those_of_parent_domains() {
     let config = good(
         "domain-macro brands a.example, b.example\n\
          domain-key g1,shop.example,/k/g1\n\
@@ -71,17 +71,17 @@ fn both_signatures_have_their_own_settings() {
 }
 
 #[test]
-fn what_cannot_sign_is_said() {
+fn unusable_signing_settings_are_reported() {
     check_said(&[
         (
             "<domain *>\n dkim-query-method dns/txt:x\n second-dkim-query-method dns\n</domain>",
-            &["3:27 warning receivers find no key by `dns` (RFC 6376)"],
+            &["3:27 warning receivers cannot retrieve a key with `dns` (RFC 6376)"],
         ),
         ("domain-key a,b.example", &["1:12 error SELECTOR,DOMAIN,FILE is expected"]),
-        ("domain-key a b,b.example,/k", &["1:12 error `a b` cannot be a selector"]),
+        ("domain-key a b,b.example,/k", &["1:12 error `a b` is not a valid selector"]),
         (
             "domain-key a,b.example,{vault}:/x:y",
-            &["1:24 warning keys in a vault are not available: nothing is signed with this one"],
+            &["1:24 warning keys in a vault are not supported: no mail is signed with this key"],
         ),
         (
             "<domain *>\n dkim-sign yes\n</domain>",
@@ -90,7 +90,7 @@ fn what_cannot_sign_is_said() {
         (
             "<domain *>\n dkim-identity a b@c\n</domain>",
             &[
-                "2:16 warning nothing is signed for `a`: no domain-key fits it",
+                "2:16 warning mail is not signed for `a`: no domain-key matches it",
                 "2:18 error unexpected `b@c`",
             ],
         ),
@@ -98,30 +98,31 @@ fn what_cannot_sign_is_said() {
             "<domain *>\n dkim-identity a@b..c\n dkim-headers From, a:b\n</domain>",
             &[
                 "2:16 error `a@b..c` is not an address, a domain or sender-or-from",
-                "3:21 error `a:b` cannot be the name of a header",
+                "3:21 error `a:b` is not a valid header name",
             ],
         ),
         (
             "<domain *>\n dkim-headers X-A, /^x-/\n</domain>",
-            &["2:20 warning `/^x-/` is no expression here, and fits no header"],
+            &["2:20 warning `/^x-/` matches no header: regular expressions are not supported \
+                 here"],
         ),
     ]);
 }
 
 #[test]
-fn who_signs_has_a_key() {
+fn an_identity_without_a_key_is_reported() {
     let key = "domain-key s,esp.example,/k\n<virtual-mta v>\n domain-key s,*.shop.example,/k\n\
                </virtual-mta>\n<domain-key-list l>\n domain-key s,listed.example,/k\n\
                </domain-key-list>\n";
     let signed = |lines: &str| format!("{key}<domain *>\n{lines}\n</domain>");
     let unsigned =
-        |domain: &str| format!("warning nothing is signed for `{domain}`: no domain-key fits it");
+        |domain: &str| format!("warning mail is not signed for `{domain}`: no domain-key matches it");
     check_said(&[
         (
             "<domain *>\ndkim-identity esp.example\n</domain>",
             &[&format!("2:15 {}", unsigned("esp.example"))],
         ),
-        // Keys of domains above sign, too.
+        // Keys of parent domains also match.
         (&signed("dkim-identity @news.Esp.example\nsecond-dkim-identity a@b.shop.example"), &[]),
         (&signed("dkim-identity listed.example\nsecond-dkim-identity sender-or-from"), &[]),
         (

@@ -1,11 +1,11 @@
-//! Lines, sections, included files, values, and the messages about them.
+//! Tests of the syntax (lines, sections, includes and values) and its diagnostics.
 
 use convoy_base::id::DEFAULT_VMTA;
 
 use super::*;
 
 #[test]
-fn all_errors_of_a_file_are_listed_with_their_places() {
+fn all_errors_of_a_file_are_listed_with_their_positions() {
     let text = "use-startls yes\n<domain *>\n\tretry-after soon\n  max-smtp-out\n  \
                 use-starttls maybe # no\n</domain>\n<domian x>\n  anything goes here\n</domian>\n\
                 <source 0/0>\n  use-starttls yes\n  always-allow-relaying yes no\n</source>";
@@ -17,31 +17,31 @@ fn all_errors_of_a_file_are_listed_with_their_places() {
             "4:3 error argument missing: max-smtp-out N is expected",
             "5:16 error `maybe` is not yes or no",
             "7:2 error unknown section <domian>",
-            "11:3 error `use-starttls` cannot stand in <source>",
+            "11:3 error `use-starttls` is not allowed in <source>",
             "12:29 error unexpected `no`",
         ],
     )]);
 }
 
 #[test]
-fn an_ellipsis_from_a_manual_is_passed_over_with_a_warning() {
+fn an_ellipsis_from_a_manual_is_ignored_with_a_warning() {
     check_said(&[(
         "<domain *>\n ...\n\n use-starttls yes\n...\n</domain>",
         &[
-            "2:2 warning `...` stands for what a printed text leaves out; ignored",
-            "5:1 warning `...` stands for what a printed text leaves out; ignored",
+            "2:2 warning `...` is a placeholder for omitted lines and is ignored",
+            "5:1 warning `...` is a placeholder for omitted lines and is ignored",
         ],
     )]);
 }
 
 #[test]
-fn errors_say_what_is_meant() {
+fn errors_suggest_a_correction() {
     for (text, help) in [
         ("use-startls yes", "did you mean `use-starttls`?"),
         ("log-flie x", "did you mean `log-file`?"),
         ("<domian *>\n</domian>", "did you mean domain?"),
         ("<source 0/0>\n use-starttls yes\n</source>", "this directive belongs in <domain>"),
-        ("log-file=x", "a blank separates name and value: log-file VALUE"),
+        ("log-file=x", "separate name and value with a space: log-file VALUE"),
         (
             "<source 0/0>\n<domain *>\n</domain>\n</source>",
             "it belongs at the top level or in <virtual-mta> or in <virtual-mta-pool>",
@@ -55,13 +55,13 @@ fn errors_say_what_is_meant() {
 }
 
 #[test]
-fn sections_are_read_in_any_case_and_with_blanks() {
+fn section_tags_ignore_case_and_extra_spaces() {
     let config = good("<DOMAIN  a.example >\n MAX-smtp-OUT 3\n</Domain b>\n");
     assert_eq!(config.queue("a.example", DEFAULT_VMTA).max_smtp_out, Some(3));
 }
 
 #[test]
-fn aliases_may_stand_between_tags_of_their_own() {
+fn aliases_may_be_wrapped_in_an_aliases_tag() {
     let config = good("<aliases>\n alias a@x.example b@y.example\n</aliases>\nlog-rotate 3\n");
     assert_eq!(config.server.aliases["a@x.example"], ["b@y.example"]);
     assert_eq!(config.server.log_rotate, 3);
@@ -72,10 +72,10 @@ fn aliases_may_stand_between_tags_of_their_own() {
 }
 
 #[test]
-fn sections_must_fit_and_close() {
+fn misplaced_and_unclosed_sections_are_errors() {
     check_said(&[
         ("<domain *>\nretry-after 1m", &["1:2 error <domain> is never closed"]),
-        ("</domain>", &["1:3 error </domain> closes nothing"]),
+        ("</domain>", &["1:3 error </domain> has no matching opening tag"]),
         (
             "<virtual-mta v>\n<domain *>\n</virtual-mta>",
             &["2:2 error <domain> is not closed before </virtual-mta>"],
@@ -84,7 +84,7 @@ fn sections_must_fit_and_close() {
             "<domain>\nretry-after x\n</domain>",
             &["1:2 error argument missing: <domain DOMAIN> is expected"],
         ),
-        ("<domain *> retry-after 1m", &["1:1 error a tag stands on a line of its own"]),
+        ("<domain *> retry-after 1m", &["1:1 error a tag must be on a line of its own"]),
         ("<domain *", &["1:1 error the tag's closing > is missing"]),
         (
             "<domain a b>\n</domain>",
@@ -93,13 +93,13 @@ fn sections_must_fit_and_close() {
         ("<dns x>\n</dns>", &["1:6 error <dns> takes no name"]),
         (
             "<virtual-mta v>\n<source 0/0>\nlog-data what\n</source>\n</virtual-mta>",
-            &["2:2 error <source> cannot stand in <virtual-mta>"],
+            &["2:2 error <source> is not allowed in <virtual-mta>"],
         ),
     ]);
 }
 
 #[test]
-fn values_are_checked_by_their_kinds() {
+fn values_are_checked_against_their_types() {
     check_said(&[
         ("total-max-smtp-in -1", &["1:19 error `-1` is not a whole number from 0 to 4294967295"]),
         ("queue-partitions 65", &["1:18 error `65` is not a whole number from 1 to 64"]),
@@ -188,7 +188,7 @@ fn values_of_every_kind_are_read() {
 }
 
 #[test]
-fn what_has_no_effect_is_said_once_with_the_reason() {
+fn a_directive_without_effect_is_reported_once_with_the_reason() {
     let signals = "nothing is uploaded to SparkPost Signals; an <acct-file> with http-webhook-url \
                    posts the same records to any server";
     check_said(&[
@@ -196,10 +196,10 @@ fn what_has_no_effect_is_said_once_with_the_reason() {
             "run-as-root no\n<domain *>\n use-dane no\n dk-sign yes\n</domain>\n\
              <domain b>\n dk-sign yes\n</domain>",
             &[
-                "1:1 warning `run-as-root` has no effect: the user under which the server runs is \
-                 chosen where it is started",
-                "4:2 warning `dk-sign` has no effect: receivers no longer look at DomainKeys \
-                 signatures; dkim-sign takes their place",
+                "1:1 warning `run-as-root` has no effect: the server's user is set by the \
+                 service or command that starts it",
+                "4:2 warning `dk-sign` has no effect: receivers no longer check DomainKeys \
+                 signatures; use dkim-sign instead",
             ],
         ),
         (
@@ -216,7 +216,7 @@ fn what_has_no_effect_is_said_once_with_the_reason() {
 }
 
 #[test]
-fn the_size_of_dns_answers_is_brought_into_its_range() {
+fn edns_udp_length_is_clamped_to_its_range() {
     for (line, expected) in [
         ("", None),
         ("edns-udp-length 1232", Some(1232)),
@@ -228,15 +228,15 @@ fn the_size_of_dns_answers_is_brought_into_its_range() {
 }
 
 #[test]
-fn a_directive_given_twice_in_a_section_is_noticed() {
+fn a_directive_given_twice_in_a_section_is_reported() {
     check_said(&[
         (
             "log-rotate 1\nlog-rotate 2",
-            &["2:1 warning `log-rotate` is given twice: this value counts"],
+            &["2:1 warning `log-rotate` is given twice: this value is used"],
         ),
         (
             "<acct-file a>\n records d\n records b\n</acct-file>",
-            &["3:2 error `records` may be given once only"],
+            &["3:2 error `records` may be given only once"],
         ),
         ("postmaster a@b.example\npostmaster c@d.example", &[]),
     ]);
@@ -261,7 +261,7 @@ fn macros_are_checked() {
         ),
         (
             "domain-macro a-b c.example",
-            &["1:14 error a macro's name has letters, digits and _ only"],
+            &["1:14 error a macro name may contain only letters, digits and _"],
         ),
         (
             "domain-macro a b.example,,c.example",
@@ -312,7 +312,7 @@ fn includes_that_cannot_work_are_errors() {
         ),
         (
             "<smtp-user u>\n password p\n include x\n</smtp-user>",
-            &["3:2 error include cannot stand in <smtp-user>"],
+            &["3:2 error include is not allowed in <smtp-user>"],
         ),
         ("include none-*.conf", &["1:9 warning no file matches"]),
     ]);
@@ -330,7 +330,7 @@ fn includes_that_cannot_work_are_errors() {
         [
             "a:2:2 <domain> is never closed",
             "b:1:9 a includes itself",
-            "b:2:1 `log-data` cannot stand at the top level",
+            "b:2:1 `log-data` is not allowed at the top level",
         ]
     );
 }
@@ -343,7 +343,7 @@ fn unreadable_files_are_errors() {
         loaded.diagnostics[0].to_string().lines().next(),
         Some("/none:1:1: error: cannot be read: entity not found")
     );
-    assert_eq!(loaded.diagnostics.len(), 1, "what a file lacks that was not read is not known");
+    assert_eq!(loaded.diagnostics.len(), 1, "an unreadable file causes no follow-up diagnostics");
     let files = MemoryFiles::default().with("c", b"log-file x\npostmaster \xff@x\n".to_vec());
     let loaded = load(Path::new("c"), &files);
     assert!(loaded.diagnostics[0].to_string().starts_with("c:2:1: error: this line is not UTF-8"));
@@ -378,15 +378,15 @@ fn bounce_category_patterns_replace_the_builtin_list() {
             "2:2 error argument missing: /REGEX/ CATEGORY is expected",
             "3:2 error not a regular expression: Parsing error at position 1: Opening parenthesis \
              without closing parenthesis",
-            "4:8 error a category is one word",
+            "4:8 error a category must be a single word",
         ],
     )]);
 }
 
 #[test]
-fn a_password_with_blanks_is_not_repeated_in_the_error() {
+fn a_password_with_spaces_is_not_revealed_in_the_error() {
     let list = load_text("smtp-server-tls-certificate /a.pem my hunter2\n");
-    assert!(list.contains("stands in quotes") && !list.contains("hunter2"), "{list}");
+    assert!(list.contains("must be in quotes") && !list.contains("hunter2"), "{list}");
 }
 
 fn load_text(text: &str) -> String {

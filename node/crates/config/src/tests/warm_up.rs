@@ -1,10 +1,10 @@
-//! `cold-virtual-mta` and what belongs to it.
+//! Tests of `cold-virtual-mta` and the related warm-up directives.
 
 use convoy_base::id::QueueName;
 
 use super::*;
 
-/// Who warms up the mail of a queue, and how many on which day.
+/// The cold virtual MTAs of a queue, and their daily quotas.
 fn warm_up(config: &Config, queue: &str) -> Option<(Vec<String>, Vec<u64>)> {
     let queue: QueueName = queue.parse().unwrap();
     config.warm_up_by(&queue).map(|(cold, schedule)| (cold.to_vec(), schedule.to_vec()))
@@ -15,7 +15,7 @@ fn by(cold: &[&str], schedule: &[u64]) -> Option<(Vec<String>, Vec<u64>)> {
 }
 
 #[test]
-fn a_virtual_mta_has_its_own_cold_ones_or_those_of_its_pool() {
+fn a_virtual_mta_uses_its_own_cold_virtual_mtas_or_those_of_its_pool() {
     let config = good(
         "<domain *>\n max-cold-virtual-mta-msg 10/d,20/d\n</domain>\n\
          <domain no.example>\n max-cold-virtual-mta-msg 0/d\n</domain>\n\
@@ -43,7 +43,7 @@ fn a_virtual_mta_has_its_own_cold_ones_or_those_of_its_pool() {
 }
 
 #[test]
-fn the_old_form_makes_a_virtual_mta_like_the_one_that_it_stands_in() {
+fn auto_cold_virtual_mta_copies_the_enclosing_virtual_mta() {
     let config = good(
         "<virtual-mta a>\n smtp-source-host 10.0.0.1 a.example\n max-smtp-out 7\n\
          auto-cold-virtual-mta 10.0.0.2 b.example\n auto-cold-virtual-mta 10.0.0.3 c.example\n\
@@ -62,7 +62,7 @@ fn the_old_form_makes_a_virtual_mta_like_the_one_that_it_stands_in() {
 }
 
 #[test]
-fn what_has_no_effect_alone_is_said() {
+fn incomplete_or_invalid_warm_up_settings_are_reported() {
     let most = "<domain *>\nmax-cold-virtual-mta-msg 9/d\n</domain>";
     check_said(&[
         (
@@ -79,8 +79,8 @@ fn what_has_no_effect_alone_is_said() {
             &format!(
                 "<virtual-mta a>\n{most}\n</virtual-mta>\n<virtual-mta b>\n{most}\n</virtual-mta>"
             ),
-            &["3:1 warning max-cold-virtual-mta-msg limits nothing in a virtual MTA without \
-               cold-virtual-mta"],
+            &["3:1 warning max-cold-virtual-mta-msg has no effect in a virtual MTA without \
+                 cold-virtual-mta"],
         ),
         (
             &format!("<virtual-mta a>\ncold-virtual-mta a\n{most}\n</virtual-mta>"),
@@ -88,14 +88,14 @@ fn what_has_no_effect_alone_is_said() {
         ),
         (
             "<domain *>\nmax-cold-virtual-mta-msg 9/h\n</domain>",
-            &["2:26 error `9/h` is no number of messages a day: write 100/d"],
+            &["2:26 error `9/h` is not a number of messages per day: for example, write 100/d"],
         ),
         (
             &format!(
                 "<virtual-mta a>\nauto-cold-virtual-mta 10.0.0.1\n{most}\n</virtual-mta>\n\
                  <virtual-mta a-cold>\n</virtual-mta>"
             ),
-            &["2:1 error `a-cold` exists already"],
+            &["2:1 error `a-cold` already exists"],
         ),
     ]);
 }

@@ -1,4 +1,5 @@
-//! Checks of the configuration as a whole: names that must exist, settings that need each other.
+//! Cross-section validation: referenced names must exist, and settings that depend on each other
+//! must be consistent.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -22,30 +23,32 @@ use crate::syntax::position::Text;
 use crate::syntax::url::WebUrl;
 use crate::syntax::value::Value;
 
-/// Longest `connection-idle-timeout`.
+/// The highest allowed `connection-idle-timeout`.
 const MAX_IDLE: Duration = Duration::from_secs(600);
-/// An address of no network that a configuration would name on purpose (RFC 5737).
+/// Represents an untrusted client: a documentation address (RFC 5737), which no configuration would
+/// name on purpose.
 const STRANGER: std::net::IpAddr = std::net::IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 
-/// Where PowerMTA sends the mail of its queue `{sparkpost}`.
-const SPARKPOST: &str = "those of SparkPost are smtp.sparkpostmail.com:587";
-/// Types of accounting records that a queue can do without.
+/// A hint that names the host to which PowerMTA sends the mail of its `{sparkpost}` queue.
+const SPARKPOST: &str = "for SparkPost, use smtp.sparkpostmail.com:587";
+/// The accounting record types that can be disabled per queue.
 const OF_QUEUES: [RecordType; 4] =
     [RecordType::Delivery, RecordType::Bounce, RecordType::Transient, RecordType::TransientQueue];
-/// How the public keys of signatures are found.
+/// The only DKIM query method for retrieving public keys.
 const DNS_TXT: &str = "dns/txt";
-/// How many messages virtual MTAs that are warmed up get, and which those are.
+/// The warm-up directives: the daily message quota of cold virtual MTAs, and the directive that
+/// names them.
 const MOST_COLD: &str = "max-cold-virtual-mta-msg";
 const COLD: &str = "cold-virtual-mta";
 
-/// Switches that a listener without TLS cannot honour.
+/// Boolean directives that have no effect on a listener without TLS.
 const NEED_CERTIFICATE: [(Scope, &str); 3] = [
     (Scope::Source, "allow-starttls"),
     (Scope::Global, "smtp-server-tls-require-client-certificate"),
     (Scope::SmtpListener, "tls-require-client-certificate"),
 ];
 
-/// Reports what no single section can know.
+/// Reports the problems that cannot be detected within a single section.
 pub(crate) fn check(root: &Checked, config: &Config, diagnostics: &mut Diagnostics) {
     let mut check = Check { root, config, diagnostics };
     check.references();
@@ -73,7 +76,7 @@ impl<'a> Check<'a> {
             let sections = self.root.sections.iter().filter(move |s| s.scope == scope);
             sections.map(|s| s.name.as_str())
         };
-        // The default one, and those that others have made.
+        // Includes the default virtual MTA and automatically created ones.
         let made = self.config.vmtas.keys().map(String::as_str);
         match target {
             Target::Vmta => of(Scope::VirtualMta).chain(made).collect(),
@@ -93,7 +96,7 @@ impl<'a> Check<'a> {
             for setting in &section.settings {
                 let Some(target) = target(section.scope, setting.row.name) else { continue };
                 let known = known.entry(target).or_insert_with(|| self.names(target));
-                // The word is this directive's alone.
+                // Only `default-virtual-mta` accepts the keyword for selection by source IP.
                 let takes_address = setting.row.name == "default-virtual-mta";
                 let is_name =
                     |name: &&str| !takes_address || !name.eq_ignore_ascii_case(BY_SOURCE_IP);
@@ -107,7 +110,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// A pattern list must stand above the source that uses it.
+    /// Checks that each pattern list is defined before the source that uses it.
     fn order_of_pattern_lists(&mut self) {
         let all = self.names(Target::Section(Scope::PatternList));
         let mut above = HashSet::new();
@@ -121,9 +124,9 @@ impl<'a> Check<'a> {
             }
             for setting in section.settings.iter().filter(|s| s.row.name == "pattern-list") {
                 let Some(name) = setting.text(0).filter(|n| !above.contains(n)) else { continue };
-                // That it does not exist is said elsewhere.
+                // A missing list is reported by the reference check.
                 if all.contains(name) {
-                    let message = format!("<pattern-list {name}> stands below this source");
+                    let message = format!("<pattern-list {name}> is defined below this source");
                     let error = Diagnostic::error(setting.at(0), message);
                     errors.push(error.with_help("move it above the source"));
                 }
@@ -132,7 +135,7 @@ impl<'a> Check<'a> {
         errors.into_iter().for_each(|error| self.diagnostics.push(error));
     }
 
-    /// What the lines of pattern lists choose has to be there.
+    /// Checks that the virtual MTAs, pools and lists that pattern lists select exist.
     fn results_of_pattern_lists(&mut self) {
         let lists = Target::Section(Scope::PatternList);
         let (vmtas, known_lists) = (self.names(Target::VmtaOrPool), self.names(lists));
@@ -141,7 +144,7 @@ impl<'a> Check<'a> {
             self.root.sections.iter().filter(|s| s.scope == Scope::PatternList).collect();
         while let Some(list) = left.pop() {
             left.extend(&list.sections);
-            // What cannot be read has been said.
+            // Lines that do not parse have already been reported.
             for order in list.settings.iter().filter_map(|line| orders(line).ok()).flatten() {
                 let (name, target, known) = match &order {
                     Order::Vmta(name) => (name, Target::VmtaOrPool, &vmtas),
@@ -157,7 +160,8 @@ impl<'a> Check<'a> {
         errors.into_iter().for_each(|error| self.diagnostics.push(error));
     }
 
-    /// Pools and virtual MTAs share their names; settings come from one pool only.
+    /// Checks pools. They share a namespace with virtual MTAs, must have members, and a virtual MTA
+    /// may inherit `<domain>` settings from only one pool.
     fn pools(&mut self) {
         let vmtas = self.names(Target::Vmta);
         let mut member_of: HashMap<&str, &str> = HashMap::new();
@@ -165,7 +169,7 @@ impl<'a> Check<'a> {
         let pools = self.root.sections.iter().filter(|s| s.scope == Scope::VirtualMtaPool);
         for pool in pools {
             if vmtas.contains(pool.name.as_str()) {
-                let message = format!("`{}` is the name of a virtual MTA, too", pool.name);
+                let message = format!("`{}` is also the name of a virtual MTA", pool.name);
                 errors.push(Diagnostic::error(&pool.argument, message));
             }
             if self.config.pools.get(&pool.name).is_some_and(|p| p.members.is_empty()) {
@@ -178,8 +182,8 @@ impl<'a> Check<'a> {
                 let Some(name) = member.text(0) else { continue };
                 let first = *member_of.entry(name).or_insert(&pool.name);
                 if first != pool.name {
-                    let message = format!("`{name}` has settings from pool `{first}` already");
-                    let help = "only one pool of a virtual MTA may hold <domain> sections";
+                    let message = format!("`{name}` already has settings from pool `{first}`");
+                    let help = "only one of a virtual MTA's pools may contain <domain> sections";
                     errors.push(Diagnostic::error(member.at(0), message).with_help(help));
                 }
             }
@@ -208,16 +212,16 @@ impl<'a> Check<'a> {
                 }
             }
             ("connection-idle-timeout", Some(Value::Time(time))) if *time > MAX_IDLE => {
-                self.diagnostics.error(setting.at(0), "connection-idle-timeout is at most 10m");
+                self.diagnostics.error(setting.at(0), "connection-idle-timeout must be at most 10m");
             }
             ("bcc-upon-delivery", _) => self.copy_to(setting),
             ("queue-to", Some(Value::Text(name))) if sends_nothing(&name.to_lowercase()) => {
-                self.diagnostics.error(setting.at(0), format!("nothing is sent from `{name}`"));
+                self.diagnostics.error(setting.at(0), format!("no mail is sent from the queue `{name}`"));
             }
             ("queue-to", Some(Value::Text(name)))
                 if !self.leads_somewhere(&name.to_lowercase()) =>
             {
-                let message = format!("`{name}` is no domain: all mail that goes there bounces");
+                let message = format!("`{name}` is not a domain: all mail routed to it bounces");
                 let error = Diagnostic::error(setting.at(0), message);
                 let help = format!("<domain {name}> needs smtp-hosts; {SPARKPOST}");
                 self.diagnostics.push(error.with_help(help));
@@ -230,7 +234,7 @@ impl<'a> Check<'a> {
             ("disable-acct-records", Some(Value::Records(kinds))) => {
                 if let Some(kind) = kinds.iter().find(|kind| !OF_QUEUES.contains(kind)) {
                     let kind = kind.short();
-                    let message = format!("records of type {kind} belong to no queue: they stay");
+                    let message = format!("records of type {kind} do not belong to a queue and are still written");
                     self.diagnostics.warning(setting.at(0), message);
                 }
             }
@@ -250,7 +254,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// The DNS knows no queue in braces: its own section has to say where its mail goes.
+    /// Whether mail in the queue can be delivered. A queue name in braces cannot be resolved in
+    /// DNS, so its `<domain>` section must say where the mail goes.
     fn leads_somewhere(&self, queue: &str) -> bool {
         let leads = |vmta: &String| {
             let settings = self.config.queue(queue, vmta);
@@ -259,20 +264,21 @@ impl<'a> Check<'a> {
         !queue.starts_with('{') || self.config.vmtas.keys().any(leads)
     }
 
-    /// Copies go to addresses that have a domain.
+    /// Checks that the target of `bcc` or `bcc-upon-delivery` is a complete address.
     fn copy_to(&mut self, setting: &Setting) {
         let Some(to) = setting.text(0) else { return };
         let wrong = if !is_complete(to) {
-            "is no complete address: USER@DOMAIN is expected"
+            "is not a complete address: USER@DOMAIN is expected"
         } else if setting.row.name == "bcc" && !to.is_ascii() {
-            "has letters that not every server takes"
+            "contains non-ASCII characters, which not every server accepts"
         } else {
             return;
         };
         self.diagnostics.error(setting.at(0), format!("`{to}` {wrong}"));
     }
 
-    /// Which virtual MTAs are warmed up, and how many messages they get, mean nothing alone.
+    /// Checks the warm-up directives. `cold-virtual-mta` and `max-cold-virtual-mta-msg` each have
+    /// no effect without the other.
     fn cold_virtual_mtas(&mut self) {
         let vmtas = self.root.sections.iter().filter(|s| s.scope == Scope::VirtualMta);
         let mut idle = None;
@@ -288,11 +294,11 @@ impl<'a> Check<'a> {
                 idle = most.filter(|s| s.row.name == MOST_COLD).find(|s| s.text(0).is_some());
             }
         }
-        // Many a configuration has it everywhere: one line says it all.
+        // Many configurations set it in every virtual MTA, so warn only once.
         if let Some(most) = idle {
-            let message = format!("{MOST_COLD} limits nothing in a virtual MTA without {COLD}");
+            let message = format!("{MOST_COLD} has no effect in a virtual MTA without {COLD}");
             let warning = Diagnostic::warning(&most.keyword, message);
-            self.diagnostics.push(warning.with_help("max-msg-rate N/d limits what it sends"));
+            self.diagnostics.push(warning.with_help("use max-msg-rate N/d to limit what the virtual MTA sends"));
         }
         let named = self.root.sections.iter().flat_map(|s| &s.settings);
         let cold = named.filter(|s| s.row.name == COLD).find(|s| s.text(0).is_some());
@@ -302,7 +308,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// `dkim-…` and `second-dkim-…`.
+    /// Checks the `dkim-…` and `second-dkim-…` directives.
     fn signature(&mut self, setting: &Setting, name: &str, value: &Value) {
         match value {
             Value::Text(text) if name.contains("dkim-identity") => {
@@ -319,24 +325,25 @@ impl<'a> Check<'a> {
                 }
             }
             Value::Text(text) if name.ends_with("dkim-query-method") && !finds_keys(text) => {
-                let message = format!("receivers find no key by `{text}` (RFC 6376)");
+                let message = format!("receivers cannot retrieve a key with `{text}` (RFC 6376)");
                 let warning = Diagnostic::warning(setting.at(0), message);
-                self.diagnostics.push(warning.with_help(format!("{DNS_TXT} is the only way")));
+                self.diagnostics.push(warning.with_help(format!("{DNS_TXT} is the only query method")));
             }
             Value::Text(text) if text == "rsa-sha1" => {
-                let message = "receivers refuse rsa-sha1 (RFC 8301): rsa-sha256 takes its place";
+                let message = "receivers reject rsa-sha1 (RFC 8301): rsa-sha256 is used instead";
                 self.diagnostics.warning(setting.at(0), message);
             }
             Value::List(names) => {
                 for name in names {
                     let at = setting.item(name);
                     if !is_field_name(name) {
-                        let message = format!("`{name}` cannot be the name of a header");
+                        let message = format!("`{name}` is not a valid header name");
                         self.diagnostics.error(&at, message);
                     } else if name.starts_with('/') {
-                        let message = format!("`{name}` is no expression here, and fits no header");
+                        let message = format!("`{name}` matches no header: regular expressions are not supported \
+                             here");
                         let warning = Diagnostic::warning(&at, message);
-                        self.diagnostics.push(warning.with_help("name each header"));
+                        self.diagnostics.push(warning.with_help("list each header by name"));
                     }
                 }
             }
@@ -394,7 +401,7 @@ impl<'a> Check<'a> {
         if let Some(pickup) = &self.config.server.pickup
             && pickup.directory == pickup.bad_directory
         {
-            let message = "pickup: files without a message need a directory of their own";
+            let message = "pickup: the directory for invalid files must differ from the pickup directory";
             self.diagnostics.push(Diagnostic::general(message).into_error());
         }
         let public = self.config.listeners.iter().any(|l| !l.address.ip().is_loopback());
@@ -411,7 +418,7 @@ impl<'a> Check<'a> {
         let reserved: u64 = groups.map(|group| u64::from(group.reserved_smtp_in)).sum();
         let all = self.config.server.total_max_smtp_in;
         if reserved > 0 && reserved >= u64::from(all) {
-            let message = format!("{reserved} inbound connections are reserved, and {all} allowed");
+            let message = format!("{reserved} inbound connections are reserved, and the total limit is {all}");
             let help = "clients without a <source-group> get none: raise total-max-smtp-in";
             self.diagnostics.push(Diagnostic::general(message).with_help(help));
         }
@@ -419,10 +426,10 @@ impl<'a> Check<'a> {
 
     fn api(&mut self) {
         let api = &self.config.api;
-        // Keys are said in the other part of a cluster's configuration.
+        // In a cluster, the keys are set in the shared configuration, not in the node's own file.
         let is_part = self.config.server.cluster_listener.is_some() && combine::is_local(self.root);
         if !api.listeners.is_empty() && !api.has_keys() && !is_part {
-            let message = "nobody may submit mail over HTTP: <transmissions-api> has no api-key";
+            let message = "no client can submit mail over HTTP: <transmissions-api> has no api-key";
             self.diagnostics.push(Diagnostic::general(message).with_help("add api-key KEY"));
         }
     }
@@ -431,26 +438,27 @@ impl<'a> Check<'a> {
         let server = &self.config.server;
         let web = &server.web;
         if web.addresses().is_empty() {
-            // Who may read is said in the other part of a cluster's configuration.
+            // In a cluster, access rules are set in the shared configuration, not in the node's own
+            // file.
             let is_part = server.cluster_listener.is_some() && combine::is_local(self.root);
             let port = self.root.settings.iter().find(|s| s.row.name == "http-mgmt-port");
             if let Some(port) = port.filter(|_| web.port != 0 && !is_part) {
-                let message = "the web monitor is not opened: nobody may read it";
+                let message = "the web monitor is not started: no client is allowed to access it";
                 let warning = Diagnostic::warning(&port.keyword, message);
                 self.diagnostics.push(warning.with_help("add http-access NETWORK monitor"));
             }
             return;
         }
         if let Some(role) = web.access.of_strangers() {
-            let what = if role > Role::Monitor { "give commands to" } else { "read" };
-            let message = format!("everybody who can connect may {what} the web monitor");
-            let help = "name the networks of operators as http-access";
+            let what = if role > Role::Monitor { "send commands to" } else { "read" };
+            let message = format!("anyone who can connect may {what} the web monitor");
+            let help = "restrict http-access to the networks of your operators";
             self.diagnostics.push(Diagnostic::general(message).with_help(help));
         }
         let port = web.port;
         if server.health_listener.is_some_and(|health| health.port() == port) {
-            let message = format!("health-listener has port {port}: the web monitor is not opened");
-            let help = "give the monitor another one: http-mgmt-port PORT";
+            let message = format!("health-listener uses port {port}: the web monitor is not started");
+            let help = "give the monitor another port: http-mgmt-port PORT";
             self.diagnostics.push(Diagnostic::general(message).with_help(help));
         }
     }
@@ -464,7 +472,7 @@ fn unknown(at: &Text, name: &str, target: Target, known: HashSet<&str>) -> Diagn
     };
     let error = Diagnostic::error(at, format!("{what} `{name}` does not exist"));
     if name.eq_ignore_ascii_case(BY_SOURCE_IP) {
-        let help = format!("name one: {BY_SOURCE_IP} is for default-virtual-mta only");
+        let help = format!("give a name: {BY_SOURCE_IP} is for default-virtual-mta only");
         return error.with_help(help);
     }
     let mut known: Vec<_> = known.into_iter().collect();
@@ -472,12 +480,12 @@ fn unknown(at: &Text, name: &str, target: Target, known: HashSet<&str>) -> Diagn
     error.with_optional_help(did_you_mean(name, known))
 }
 
-/// Does one of the ways in `dkim-query-method` lead to a key?
+/// Whether the methods in `dkim-query-method` include one that receivers can retrieve a key with.
 fn finds_keys(ways: &str) -> bool {
     ways.split(':').any(|way| way.trim().eq_ignore_ascii_case(DNS_TXT))
 }
 
-/// Does any section give this directive a value?
+/// Whether this section or a nested one gives the directive a value.
 fn is_given(section: &Checked, name: &str) -> bool {
     let given = |s: &Setting| s.row.name == name && s.value(0).is_some();
     section.settings.iter().any(given) || section.sections.iter().any(|s| is_given(s, name))

@@ -1,5 +1,5 @@
-//! Names that nothing has, where PowerMTA takes them silently: sections to which no client and no
-//! mail comes, and words that fit nothing or are left as they stand.
+//! Detection of dangling names, which PowerMTA accepts silently: sections that apply to no client
+//! or mail, patterns that match nothing, and variables that are never expanded.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -18,16 +18,16 @@ use crate::syntax::command_line::{MESSAGE_NAMES, unknown_name};
 use crate::syntax::network::{holds, parse_network};
 use crate::syntax::value::Value;
 
-/// Sources that are used without being named anywhere.
+/// Built-in sources, which are in use even if no directive refers to them.
 const OWN_SOURCES: [&str; 3] = [AUTH_SOURCE, PICKUP_SOURCE, API_SOURCE];
-/// Directives that name a domain which signs.
+/// Directives that name a DKIM signing domain.
 const IDENTITIES: [&str; 4] = [
     "dkim-identity",
     "dkim-identity-fallback",
     "second-dkim-identity",
     "second-dkim-identity-fallback",
 ];
-/// Limits for each source address in a network.
+/// Directives that set a limit for each source address in a network.
 const SOURCE_LIMITS: [&str; 4] = [
     "source-ip-max-smtp-out",
     "source-ip-max-connect-rate",
@@ -35,7 +35,7 @@ const SOURCE_LIMITS: [&str; 4] = [
     "source-ip-max-data-volume-rate",
 ];
 
-/// Tells of each, with the name that was probably meant.
+/// Warns about each dangling name and suggests the name that was probably meant.
 pub(crate) fn check(root: &Checked, config: &Config, diagnostics: &mut Diagnostics) {
     let mut all = vec![root];
     let mut next = 0;
@@ -52,7 +52,7 @@ pub(crate) fn check(root: &Checked, config: &Config, diagnostics: &mut Diagnosti
     source_limits(root, config, diagnostics);
 }
 
-/// All lines with this directive.
+/// All occurrences of a directive in the given sections.
 fn lines<'a>(
     all: &'a [&'a Checked],
     directive: &'static str,
@@ -60,7 +60,8 @@ fn lines<'a>(
     all.iter().flat_map(|section| &section.settings).filter(move |s| s.row.name == directive)
 }
 
-/// A `<source>` whose name is no network is for listeners and users that name it.
+/// Checks `<source>` sections. One whose name is not a network applies only to the listeners and
+/// users that refer to it.
 fn sources(all: &[&Checked], diagnostics: &mut Diagnostics) {
     let named: HashSet<&str> = all.iter().copied().flat_map(sources_in).collect();
     for section in all.iter().filter(|section| section.scope == Scope::Source) {
@@ -73,16 +74,16 @@ fn sources(all: &[&Checked], diagnostics: &mut Diagnostics) {
         }
         if is_meant_as_network(name) {
             if let Err(message) = parse_network(name) {
-                diagnostics.warning(at, format!("{message}: no client comes from there"));
+                diagnostics.warning(at, format!("{message}: no client can match this source"));
             }
         } else if let Some(help) = did_you_mean(name, OWN_SOURCES) {
-            let message = format!("nobody has the source `{name}`");
+            let message = format!("the source `{name}` is never used");
             diagnostics.push(Diagnostic::warning(at, message).with_help(help));
         }
     }
 }
 
-/// The sources that lines of a section name.
+/// The source names that the directives of a section refer to.
 fn sources_in(section: &Checked) -> Vec<&str> {
     let is_source = |setting: &&Setting| {
         target(section.scope, setting.row.name) == Some(Target::Section(Scope::Source))
@@ -90,7 +91,8 @@ fn sources_in(section: &Checked) -> Vec<&str> {
     section.settings.iter().filter(is_source).flat_map(names).collect()
 }
 
-/// `10.1.0.300`, `10.1` and `::1/129`, but neither `customers` nor `2024`.
+/// Whether a name looks like an attempt at a network, as `10.1.0.300`, `10.1` and `::1/129` do, but
+/// `customers` and `2024` do not.
 fn is_meant_as_network(name: &str) -> bool {
     let has_digits = name.starts_with(|c: char| c.is_ascii_digit()) || name.contains(':');
     has_digits
@@ -98,18 +100,19 @@ fn is_meant_as_network(name: &str) -> bool {
         && name.chars().all(|c| c.is_ascii_hexdigit() || ".:/".contains(c))
 }
 
-/// Files that are picked up come in on no address.
+/// Warns if the pickup source selects its virtual MTA by local IP address, which pickup files do
+/// not have.
 fn without_address(pickup: &Checked, diagnostics: &mut Diagnostics) {
     let default = pickup.settings.iter().filter(|s| s.row.name == "default-virtual-mta");
     let is_word = |name: &str| name.eq_ignore_ascii_case(BY_SOURCE_IP);
     for setting in default.filter(|setting| setting.text(0).is_some_and(is_word)) {
-        let message = "files come in on no address: the default virtual MTA sends their mail";
+        let message = "pickup files do not arrive on an IP address: the default virtual MTA sends their mail";
         diagnostics.warning(setting.at(0), message);
     }
 }
 
-/// No domain of the DNS is called like the queue of a rollup, or has braces: there is such a queue
-/// only where something puts mail into it.
+/// Warns about `<domain>` sections for unused queues. No DNS domain has the name of a rollup queue
+/// or contains braces, so such a queue exists only if a directive routes mail to it.
 fn queues(all: &[&Checked], diagnostics: &mut Diagnostics) {
     let redirected = lines(all, "queue-to").filter_map(|setting| setting.text(0));
     let rolled_up = lines(all, "mx").filter_map(|setting| setting.text(1));
@@ -117,19 +120,20 @@ fn queues(all: &[&Checked], diagnostics: &mut Diagnostics) {
     for section in all.iter().filter(|section| section.scope == Scope::Domain) {
         let name = section.name.to_lowercase();
         let is_own = is_rollup(&name) || name.starts_with('{');
-        // What macros and patterns stand for may be in use in part.
+        // A macro or wildcard stands for several queues, some of which may be in use.
         let is_one = !name.contains(['$', '*']);
         if !is_own || !is_one || known.contains(&name) || sends_nothing(&name) {
             continue;
         }
-        let message = format!("no mail is in a queue `{name}`: this section has no effect");
+        let message = format!("no mail is routed to the queue `{name}`: this section has no effect");
         let help = did_you_mean(&name, known.iter().map(String::as_str));
         let warning = Diagnostic::warning(&section.argument, message);
         diagnostics.push(warning.with_optional_help(help));
     }
 }
 
-/// Rows have the virtual MTA that sends.
+/// Warns about `queue-filter` patterns that name an unknown virtual MTA. Accounting records carry
+/// the sending virtual MTA, never its pool.
 fn queue_filters(all: &[&Checked], config: &Config, diagnostics: &mut Diagnostics) {
     let vmtas: BTreeSet<&str> = config.vmtas.keys().map(String::as_str).collect();
     for setting in lines(all, "queue-filter") {
@@ -140,9 +144,9 @@ fn queue_filters(all: &[&Checked], config: &Config, diagnostics: &mut Diagnostic
             if name.contains('*') || vmtas.iter().any(|vmta| is_it(vmta)) {
                 continue;
             }
-            let message = format!("there is no virtual MTA `{name}`: no row is about this queue");
+            let message = format!("there is no virtual MTA `{name}`: no record matches this queue");
             let help = match config.pools.keys().any(|pool| is_it(pool)) {
-                true => Some("this is a pool: name the members that send".to_owned()),
+                true => Some("this is a pool: name its member virtual MTAs instead".to_owned()),
                 false => did_you_mean(name, vmtas.iter().copied()),
             };
             let warning = Diagnostic::warning(&setting.item(pattern), message);
@@ -151,17 +155,19 @@ fn queue_filters(all: &[&Checked], config: &Config, diagnostics: &mut Diagnostic
     }
 }
 
-/// `$user` and its like, in what is done with a message.
+/// Warns about unknown message variables (known ones are `$user` and the like) in `command` and
+/// `file-destination`.
 fn names_of_messages(all: &[&Checked], diagnostics: &mut Diagnostics) {
     for setting in lines(all, "command").chain(lines(all, "file-destination")) {
         let Some(name) = setting.text(0).and_then(unknown_name) else { continue };
-        let message = format!("`${name}` says nothing of a message, and is left as it stands");
+        let message = format!("`${name}` is not a message variable and is not expanded");
         let warning = Diagnostic::warning(&setting.item(&format!("${name}")), message);
         diagnostics.push(warning.with_optional_help(did_you_mean(name, MESSAGE_NAMES)));
     }
 }
 
-/// `${recipient}` and its like, in notices of failure.
+/// Warns about unknown variables (known ones are `${recipient}` and the like) in the templates of
+/// failure DSNs.
 fn names_of_notices(all: &[&Checked], diagnostics: &mut Diagnostics) {
     let templates = ["dsn-failed-from-template", "dsn-failed-subject-template"];
     for setting in templates.into_iter().flat_map(|template| lines(all, template)) {
@@ -171,21 +177,21 @@ fn names_of_notices(all: &[&Checked], diagnostics: &mut Diagnostics) {
     }
 }
 
-/// On whose behalf mail is signed: without a key for that domain it goes out unsigned.
+/// Warns about DKIM identities whose domain has no key, because their mail would be sent unsigned.
 fn identities(all: &[&Checked], config: &Config, diagnostics: &mut Diagnostics) {
-    // Then messages may bring keys of their own.
+    // With `process-x-dkim-key`, messages may supply their own keys.
     let is_allowed = |setting: &Setting| setting.value(0) == Some(&Value::Bool(true));
     if lines(all, "process-x-dkim-key").any(is_allowed) {
         return;
     }
     let has_key = config.domain_keys.any_fits();
     for setting in IDENTITIES.into_iter().flat_map(|directive| lines(all, directive)) {
-        // What is none has been said.
+        // An invalid identity has already been reported.
         let Some(Ok(Identity::Fixed { domain, .. })) = setting.text(0).map(identity) else {
             continue;
         };
         if !has_key(&domain) {
-            let message = format!("nothing is signed for `{domain}`: no domain-key fits it");
+            let message = format!("mail is not signed for `{domain}`: no domain-key matches it");
             let warning = Diagnostic::warning(setting.at(0), message);
             let help = format!("add domain-key SELECTOR,{domain},FILE");
             diagnostics.push(warning.with_help(help));
@@ -193,8 +199,8 @@ fn identities(all: &[&Checked], config: &Config, diagnostics: &mut Diagnostics) 
     }
 }
 
-/// Limits on source addresses are about those of a network: where nothing is sent from it, they limit
-/// nothing.
+/// Warns about limits per source address whose network contains no configured source address, and
+/// which therefore have no effect.
 fn source_limits(root: &Checked, config: &Config, diagnostics: &mut Diagnostics) {
     let levels = [Scope::VirtualMta, Scope::VirtualMtaPool];
     let levels = root.sections.iter().filter(|section| levels.contains(&section.scope));
@@ -206,7 +212,8 @@ fn source_limits(root: &Checked, config: &Config, diagnostics: &mut Diagnostics)
             continue;
         }
         let senders = senders(level, config);
-        // There the system chooses, and nobody knows yet what.
+        // Without `smtp-source-host`, the operating system picks the source address, which is not
+        // known yet.
         if senders.is_empty() || senders.iter().any(|vmta| vmta.source_hosts.is_empty()) {
             continue;
         }
@@ -214,14 +221,15 @@ fn source_limits(root: &Checked, config: &Config, diagnostics: &mut Diagnostics)
             let Some(Value::Network(network)) = limit.value(0) else { continue };
             let mut sources = senders.iter().flat_map(|vmta| &vmta.source_hosts);
             if !sources.any(|source| holds(network, source.address)) {
-                let message = format!("this limits nothing: no smtp-source-host is in {network}");
+                let message = format!("this limit has no effect: no smtp-source-host is in {network}");
                 diagnostics.warning(limit.at(0), message);
             }
         }
     }
 }
 
-/// The virtual MTAs for which the `<domain>` sections of the top level, a virtual MTA or a pool count.
+/// The virtual MTAs to which the `<domain>` sections of `level` apply. `level` is the top level, a
+/// virtual MTA or a pool.
 fn senders<'c>(level: &Checked, config: &'c Config) -> Vec<&'c VirtualMta> {
     match level.scope {
         Scope::VirtualMta => config.vmtas.get(&level.name).into_iter().collect(),

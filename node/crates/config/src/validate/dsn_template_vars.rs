@@ -1,5 +1,5 @@
-//! Names in `${}` in the operator's words for notices of failure (`dsn-failed-…`): what stands for
-//! nothing is left as it is, so that senders would read it.
+//! Validation of `${}` variables in the templates of failure DSNs (`dsn-failed-…`). An unknown
+//! variable is not expanded, so senders would see it verbatim.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use convoy_message::dsn::TEMPLATE_NAMES;
 use crate::diagnostic::{Diagnostic, did_you_mean};
 use crate::syntax::position::{SourceLine, Text};
 
-/// Of one text, no more are told.
+/// The maximum number of warnings for one template file.
 const TOLD_MAX: usize = 20;
 
-/// Tells of such names in the text of a file, where they stand in it.
+/// Warns about each unknown variable in a template file, at its position in that file.
 #[must_use]
 pub fn unknown_in_file(path: &Path, text: &str) -> Vec<Diagnostic> {
     let file: Arc<Path> = path.into();
@@ -23,19 +23,19 @@ pub fn unknown_in_file(path: &Path, text: &str) -> Vec<Diagnostic> {
     lines.flat_map(|line| unknown(&line)).take(TOLD_MAX).collect()
 }
 
-/// The same of a template that stands in the configuration.
+/// Warns about each unknown variable in a template that is written in the configuration.
 pub(crate) fn unknown(template: &Text) -> Vec<Diagnostic> {
     let text = template.as_str();
     let mut found = Vec::new();
     for (start, _) in text.match_indices("${") {
         let Some((name, _)) = text[start + 2..].split_once('}') else { break };
         let is_known = TEMPLATE_NAMES.iter().any(|known| known.eq_ignore_ascii_case(name));
-        // Where another one begins before the end, only that one can be meant.
+        // If another `${` begins before the closing brace, only the inner one can be a variable.
         if is_known || name.contains("${") {
             continue;
         }
         let at = template.part(start, start + "${}".len() + name.len());
-        let message = format!("`{}` stands for nothing, and is left as it is", at.as_str());
+        let message = format!("`{}` is not a template variable and is not expanded", at.as_str());
         let warning = Diagnostic::warning(&at, message);
         found.push(warning.with_optional_help(did_you_mean(name, TEMPLATE_NAMES)));
     }

@@ -1,4 +1,4 @@
-//! Directives that name sections.
+//! References: directives whose value is the name of a section.
 
 use std::collections::{HashMap, HashSet};
 
@@ -6,7 +6,7 @@ use crate::schema::checker::{Checked, Setting};
 use crate::schema::directive::Scope;
 use crate::syntax::value::Value;
 
-/// What kind of name a directive's value is.
+/// The kind of section that a directive refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Target {
     /// A virtual MTA or a pool.
@@ -16,7 +16,7 @@ pub(crate) enum Target {
     Section(Scope),
 }
 
-/// Scope, directive, what it names.
+/// Each referring directive: its scope, its name and what it refers to.
 const REFERENCES: &[(Scope, &str, Target)] = &[
     (Scope::Source, "default-virtual-mta", Target::VmtaOrPool),
     (Scope::Global, "invalid-virtual-mta-fallback", Target::VmtaOrPool),
@@ -39,13 +39,13 @@ const REFERENCES: &[(Scope, &str, Target)] = &[
     (Scope::VirtualMta, "use-proxy", Target::Section(Scope::Proxy)),
 ];
 
-/// What a directive of a section names, if it names anything.
+/// What the directive refers to in this scope, if it is a reference.
 pub(crate) fn target(scope: Scope, directive: &str) -> Option<Target> {
     let of_it = |(within, name, _): &&(Scope, &str, Target)| *within == scope && *name == directive;
     REFERENCES.iter().find(of_it).map(|(.., target)| *target)
 }
 
-/// The names in such a directive.
+/// The names that a referring directive lists.
 pub(crate) fn names(setting: &Setting) -> Vec<&str> {
     match setting.values.as_slice() {
         [Value::Text(name), ..] => vec![name.as_str()],
@@ -58,14 +58,15 @@ pub(crate) fn names(setting: &Setting) -> Vec<&str> {
     }
 }
 
-/// Names of sections as their tags have them.
+/// Section names, spelled as in their opening tags.
 struct Spellings {
     exact: HashSet<(Scope, String)>,
-    /// By the name in lower case.
+    /// The exact spelling, by lower-case name.
     any_case: HashMap<(Scope, String), String>,
 }
 
-/// PowerMTA takes names in another case than that of their section: gives them its spelling.
+/// Rewrites each reference to the spelling of its section's name, because PowerMTA matches names
+/// case-insensitively.
 pub(crate) fn respell(root: &mut Checked) {
     let named = root.sections.iter().map(|section| (section.scope, &section.name));
     let spellings = Spellings {

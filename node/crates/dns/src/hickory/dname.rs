@@ -1,9 +1,9 @@
-//! Names below a signed DNAME record.
+//! DNAME support under DNSSEC validation, for names below a signed DNAME record.
 //!
-//! A server answers for them with that record and with an alias that it makes of it, which nobody has
-//! signed. The library takes such an alias for a forged one and refuses the whole answer. So what it
-//! refuses is looked up once more, one alias after the other, and those that come of a DNAME record are
-//! made here: what a server says of them is not needed (RFC 6672 5.3.1).
+//! A server answers for such a name with the DNAME record and a synthesized CNAME, which is
+//! unsigned. Hickory takes that CNAME for a forgery and rejects the whole response. A rejected name
+//! is therefore resolved again, one alias at a time, and CNAMEs that follow from a DNAME record are
+//! synthesized locally, so the server's copy is not needed (RFC 6672 5.3.1).
 
 use hickory_resolver::lookup::Lookup;
 use hickory_resolver::net::{DnsError as NetDnsError, NetError};
@@ -16,12 +16,13 @@ use hickory_resolver::proto::serialize::binary::BinDecodable as _;
 use super::SystemResolver;
 use super::validating::ALIASES_MAX;
 
-/// How many names above another one are asked for a DNAME record. Whoever has a zone that does not
-/// validate could have us ask for a hundred.
+/// The maximum number of ancestors of a name that are queried for a DNAME record. Without a limit,
+/// the owner of a zone that fails validation could trigger a hundred queries.
 const ABOVE_MAX: usize = 8;
 
 impl SystemResolver {
-    /// Looks up what the library has refused; gives the aliases on the way with the answer.
+    /// Resolves a name that hickory rejected, one alias at a time. The result includes the aliases
+    /// that were followed.
     pub(super) async fn alias_by_alias(
         &self,
         asked: Name,
@@ -37,7 +38,7 @@ impl SystemResolver {
                 return Ok(Lookup::new_with_max_ttl(query, answers));
             }
             match self.ask(name.clone(), kind).await {
-                // There is another one behind it.
+                // The target is itself an alias, so keep following.
                 Err(NetError::Dns(NetDnsError::DnssecBogus)) => {}
                 Err(other) => return Err(other),
                 Ok(found) => {
@@ -49,7 +50,7 @@ impl SystemResolver {
         Err(NetError::Dns(NetDnsError::DnssecBogus))
     }
 
-    /// The alias that a name is, by a record of its own or by a DNAME record above it.
+    /// The CNAME of a name: its own record, or one synthesized from a DNAME record above it.
     async fn alias(&self, name: &Name) -> Option<Record<CNAME>> {
         match self.ask(name.clone(), RecordType::CNAME).await {
             Ok(found) => {
@@ -61,7 +62,7 @@ impl SystemResolver {
         }
     }
 
-    /// Looks for the DNAME record that a name is below.
+    /// Searches the name's ancestors for a DNAME record, and synthesizes the CNAME from it.
     async fn redirected(&self, name: &Name) -> Option<Record<CNAME>> {
         let mut above = name.base_name();
         for _ in 0..ABOVE_MAX {
@@ -70,9 +71,9 @@ impl SystemResolver {
             }
             match self.ask(above.clone(), RecordType::DNAME).await {
                 Ok(found) => return redirection(name, found.answers()),
-                // It may be below the record itself.
+                // This ancestor may itself be below the DNAME record.
                 Err(NetError::Dns(NetDnsError::DnssecBogus)) => above = above.base_name(),
-                // Nothing above a name that has an answer of its own redirects it.
+                // An ancestor that resolves normally cannot have a DNAME record above it.
                 Err(_) => return None,
             }
         }
@@ -87,7 +88,8 @@ fn cname(data: RData) -> Option<CNAME> {
     }
 }
 
-/// The alias that a signed DNAME record among these makes of a name below it (RFC 6672 2.2).
+/// Synthesizes the CNAME for `name` from a signed DNAME record in `records` that is above it (RFC
+/// 6672 2.2).
 fn redirection(name: &Name, records: &[Record]) -> Option<Record<CNAME>> {
     let covers = |record: &&Record| {
         record.record_type() == RecordType::DNAME
@@ -96,7 +98,7 @@ fn redirection(name: &Name, records: &[Record]) -> Option<Record<CNAME>> {
             && record.name.zone_of(name)
     };
     let dname = records.iter().find(covers)?;
-    // The library does not know this type, and leaves its bytes as they came.
+    // Hickory does not know the DNAME type and leaves its data as raw bytes.
     let RData::Unknown { rdata, .. } = &dname.data else { return None };
     let end = Name::from_bytes(&rdata.anything).ok()?;
     let kept = name.iter().len() - dname.name.iter().len();
@@ -119,18 +121,18 @@ mod tests {
     }
 
     #[test]
-    fn only_a_signed_record_above_a_name_redirects_it() {
+    fn only_a_signed_dname_above_a_name_redirects_it() {
         let long = format!("{}.", vec!["x".repeat(49); 5].join("."));
         for (asked, target, proof, expected) in [
             ("x.old.test.", "new.test.", Proof::Secure, Some("x.new.test.")),
             ("a.b.OLD.test.", "new.test.", Proof::Secure, Some("a.b.new.test.")),
             ("x.old.test.", ".", Proof::Secure, Some("x.")),
-            // Neither the name that has the record, nor one beside it.
+            // A DNAME redirects neither its owner name nor a sibling.
             ("old.test.", "new.test.", Proof::Secure, None),
             ("x.older.test.", "new.test.", Proof::Secure, None),
             ("x.old.test.", "new.test.", Proof::Insecure, None),
             ("x.old.test.", "new.test.", Proof::Bogus, None),
-            // There is no such name: it would be too long.
+            // The synthesized name would be too long.
             ("too.long.old.test.", long.as_str(), Proof::Secure, None),
         ] {
             let rdata = NULL::with(name(target).to_bytes().unwrap());

@@ -7,7 +7,7 @@ use tokio::net::UdpSocket;
 
 use super::*;
 
-/// A name server on this machine that answers from a fixed zone.
+/// A local name server that answers from a fixed zone.
 struct Server {
     address: SocketAddr,
     queries: Arc<AtomicUsize>,
@@ -32,7 +32,7 @@ impl Server {
         Self { address, queries }
     }
 
-    /// A resolver that asks this server alone, once, and not for long.
+    /// A resolver that queries only this server, with a short timeout and no retries.
     fn resolver(&self, hosts: &str) -> SystemResolver {
         let config = ResolverConfig::from_name_servers(vec![server(&self.address)]);
         let mut options = ResolverOpts::default();
@@ -48,7 +48,7 @@ fn name(text: &str) -> Name {
     Name::from_ascii(text).unwrap()
 }
 
-/// The answer to a query; none leaves it without one.
+/// The response to a query; `None` leaves the query unanswered.
 fn reply(query: &Message) -> Option<Message> {
     let question = query.queries[0].clone();
     let asked = question.name().to_ascii().to_ascii_lowercase();
@@ -110,7 +110,7 @@ fn is_temporary<T: std::fmt::Debug>(found: &Result<T, DnsError>) -> bool {
 }
 
 #[tokio::test]
-async fn exchangers_are_found_through_aliases() {
+async fn mx_lookups_follow_cnames() {
     let server = Server::start().await;
     let resolver = server.resolver("");
     for domain in ["d.test", "D.Test.", "alias.test"] {
@@ -121,7 +121,7 @@ async fn exchangers_are_found_through_aliases() {
 }
 
 #[tokio::test]
-async fn nothing_there_and_no_answer_are_told_apart() {
+async fn negative_responses_are_distinguished_from_lookup_failures() {
     let server = Server::start().await;
     let resolver = server.resolver("");
     let check = async |domain: &str, expected: DnsError| {
@@ -146,14 +146,14 @@ async fn addresses_of_both_families_are_found() {
     let resolver = server.resolver("");
     let both = vec!["2001:db8::1".parse().unwrap(), "192.0.2.1".parse().unwrap()];
     assert_eq!(resolver.addresses("mx1.d.test").await, Ok(both));
-    // One family that fails does not hide the other, and does not pass for empty.
+    // A failure in one family neither hides the other's addresses nor counts as having none.
     let one = vec!["192.0.2.1".parse().unwrap()];
     assert_eq!(resolver.addresses("half.test").await, Ok(one));
     assert!(is_temporary(&resolver.addresses("halfsilent.test").await));
 }
 
 #[tokio::test]
-async fn addresses_have_names() {
+async fn reverse_lookups_return_ptr_names() {
     let server = Server::start().await;
     let resolver = server.resolver("");
     let names = resolver.names("192.0.2.1".parse().unwrap()).await;
@@ -174,12 +174,12 @@ async fn the_hosts_file_and_localhost_are_honoured() {
     check("mx1.d.test", &["192.0.2.8"]).await;
     check("localhost", &["::1", "127.0.0.1"]).await;
     assert_eq!(server.queries.load(Ordering::SeqCst), 0);
-    // It exists, though the name server says that it does not.
+    // The name exists in the hosts file, although the name server returns NXDOMAIN.
     assert_eq!(resolver.mx("static.test").await, Err(DnsError::NoRecords));
 }
 
 #[tokio::test]
-async fn answers_are_kept_until_the_cache_is_cleared() {
+async fn responses_are_cached_until_the_cache_is_cleared() {
     let server = Server::start().await;
     let resolver = server.resolver("");
     let ask = async |expected: usize| {
@@ -194,7 +194,7 @@ async fn answers_are_kept_until_the_cache_is_cleared() {
 }
 
 #[tokio::test]
-async fn one_name_is_forgotten_alone() {
+async fn evicting_one_name_keeps_the_others_cached() {
     let server = Server::start().await;
     let resolver = server.resolver("");
     let ask = async |expected: usize| {
@@ -250,7 +250,7 @@ fn without_a_name_server_there_is_no_resolver() {
 }
 
 #[tokio::test]
-async fn servers_are_told_how_long_an_answer_may_be() {
+async fn the_edns_payload_size_is_advertised() {
     for (given, told) in [(None, 1232), (Some(600), 600)] {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();

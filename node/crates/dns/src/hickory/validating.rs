@@ -1,5 +1,5 @@
-//! The same resolver with DNSSEC: it asks for signatures, follows them to a trust anchor, and tells
-//! how far each answer can be believed.
+//! DNSSEC validation for the hickory resolver: it requests signatures, validates them up to a trust
+//! anchor, and reports the security status of each response.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -18,36 +18,37 @@ use crate::dnssec::{Canonical, Security, Signed, SignedHost, Unanswered, Validat
 use crate::tlsa::{DATA_MAX_BYTES, RECORDS_MAX, Tlsa};
 use crate::{DnsError, Mx};
 
-/// Aliases that are followed here; the library follows as many.
+/// The maximum number of CNAMEs that are followed, the same as in hickory.
 pub(super) const ALIASES_MAX: usize = 8;
-/// Nobody is asked about names below these: the library knows what there is (RFC 6761, RFC 7686).
+/// Special-use top-level domains, which hickory answers itself without a query (RFC 6761, RFC
+/// 7686).
 const RESERVED: [&str; 3] = ["localhost", "invalid", "onion"];
 
 /// Why a file of trust anchors cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum AnchorsError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("{}: {source}", path.display())]
     Read {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// It holds no DNSKEY records, or something else.
+    /// The file has no DNSKEY records, or cannot be parsed.
     #[error("{}: {fault}", path.display())]
     Content {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the problem.
         fault: String,
     },
 }
 
-/// The keys of a file of DNSKEY records.
+/// Loads trust anchors from a file of DNSKEY records.
 ///
 /// # Errors
-/// When it cannot be read, or holds none.
+/// Fails if the file cannot be read or has no valid DNSKEY records.
 pub fn anchors(path: &Path) -> Result<TrustAnchors, AnchorsError> {
     let content = |fault: String| AnchorsError::Content { path: path.to_owned(), fault };
     let text = std::fs::read_to_string(path)
@@ -63,10 +64,11 @@ pub fn anchors(path: &Path) -> Result<TrustAnchors, AnchorsError> {
 }
 
 impl SystemResolver {
-    /// Like [`Self::new`], and validates by the keys of `anchors`, or of the root zone.
+    /// Like [`Self::new`], but validates responses against the keys in `anchors`, or against the
+    /// root zone's keys by default.
     ///
     /// # Errors
-    /// When no server is known, or the file of trust anchors cannot be used.
+    /// Fails if no name server is known, or if the trust anchor file cannot be used.
     pub fn validating(
         name_servers: &[SocketAddr],
         udp_bytes: Option<u16>,
@@ -87,8 +89,8 @@ impl SystemResolver {
         self.resolver.options().validate
     }
 
-    /// Why a look-up gave nothing. Whoever could have a name denied that exists could have mail
-    /// returned.
+    /// Converts a failed lookup to a `DnsError`. When validating, an unproven denial becomes a
+    /// temporary error, because an attacker who could deny an existing name could make mail bounce.
     pub(super) async fn reason(&self, name: &Name, error: NetError) -> DnsError {
         let reason = super::error(error.clone());
         if !self.validates() || matches!(reason, DnsError::Temporary(_)) {
@@ -101,7 +103,7 @@ impl SystemResolver {
         proved.map_or_else(|unanswered| DnsError::Temporary(unanswered.to_string()), |()| reason)
     }
 
-    /// That there is nothing needs a proof, unless it is proved that the zone is not signed.
+    /// Checks that a denial of existence is authenticated, or that the zone is provably unsigned.
     async fn prove(&self, name: &Name, found: &Found) -> Result<(), Unanswered> {
         let mut end = name.clone();
         for _ in 0..ALIASES_MAX {
@@ -115,7 +117,7 @@ impl SystemResolver {
         if self.is_unsigned(end).await? { Ok(()) } else { Err(Unanswered::Bogus) }
     }
 
-    /// Is a name in a zone that is not signed?
+    /// Whether the name is in an unsigned zone.
     async fn is_unsigned(&self, name: Name) -> Result<bool, Unanswered> {
         if host_text(&name).rsplit('.').next().is_some_and(|last| RESERVED.contains(&last)) {
             return Ok(true);
@@ -194,13 +196,14 @@ impl Validate for SystemResolver {
     }
 }
 
-/// What a look-up gave.
+/// The result of a lookup, with its DNSSEC status.
 struct Found {
     records: Vec<Record>,
     kind: RecordType,
     security: Security,
-    /// Of a denial without proof: the zones that need none, which is proved. The library takes any such
-    /// zone for a reason. But whoever is in the middle could name one of his own.
+    /// For a denial without proof: the zones that provably need none. Hickory accepts any such zone
+    /// as justification, but an on-path attacker could cite an unrelated zone, so the name must be
+    /// checked against this list.
     unsigned: Vec<Name>,
 }
 
@@ -214,11 +217,12 @@ impl Found {
         Self { records, kind, security, unsigned: Vec::new() }
     }
 
-    /// There is nothing, as these records say that come with it.
+    /// A negative result, with the authority records that came with it.
     fn denied<'a>(security: Security, by: impl Iterator<Item = &'a Record>) -> Self {
         let zone = |record: &Record| match (record.proof, record.record_type()) {
             (Proof::Insecure, _) => Some(record.name.clone()),
-            // Its hashes are too costly to follow, or leave out what is not signed.
+            // The zone's NSEC3 hashes are too expensive to check, or it uses opt-out for unsigned
+            // delegations.
             (Proof::Secure, RecordType::NSEC3) => Some(record.name.base_name()),
             _ => None,
         };
@@ -226,7 +230,7 @@ impl Found {
         Self { records: Vec::new(), kind: RecordType::NULL, security, unsigned }
     }
 
-    /// A denial is an answer, too, if it can be relied on.
+    /// Converts a lookup error to a negative result, unless it is a failure or does not validate.
     fn none(error: NetError) -> Result<Self, Unanswered> {
         match error {
             NetError::Dns(NetDnsError::DnssecBogus) => Err(Unanswered::Bogus),
@@ -242,7 +246,8 @@ impl Found {
                 if matches!(none.response_code, ResponseCode::NoError | ResponseCode::NXDomain) =>
             {
                 let by = || none.authorities.iter().flat_map(|records| records.iter());
-                // Where there are any, the library has found that they say so.
+                // If secure NSEC or NSEC3 records are present, hickory has verified that they prove
+                // the denial.
                 let is_proof = |record: &Record| {
                     record.proof == Proof::Secure
                         && matches!(record.record_type(), RecordType::NSEC | RecordType::NSEC3)
@@ -264,7 +269,7 @@ impl Found {
         self.records.iter().any(|record| record.record_type() == self.kind)
     }
 
-    /// Is there something, or a reason to believe that there is nothing at this name?
+    /// Whether the result has records, or is a trustworthy denial for this name.
     fn holds_for(&self, name: &Name) -> bool {
         self.has_records()
             || self.security == Security::Secure
@@ -277,7 +282,7 @@ impl Found {
         Signed { records, security: self.security }
     }
 
-    /// Where the alias `host` leads, if it is one.
+    /// The end of the CNAME chain of `host`, if it is an alias.
     fn canonical(&self, host: &Name) -> Option<Canonical> {
         let alias = |name: &Name| {
             self.records.iter().find_map(|record| match &record.data {
@@ -287,7 +292,7 @@ impl Found {
         };
         let (record, mut name) = alias(host)?;
         let first = weakest(std::slice::from_ref(record));
-        // As long as the list, so that a circle comes to an end.
+        // The number of records bounds the iterations, so that a CNAME loop ends.
         for _ in 0..self.records.len() {
             let Some((_, next)) = alias(name) else { break };
             name = next;
@@ -296,9 +301,9 @@ impl Found {
     }
 }
 
-/// Are these the records of the name that was asked for, or of those that it is an alias of? The
-/// library asks of each record only whether its own zone is signed: whoever is in the middle could
-/// answer with those of a zone that is not.
+/// Whether the records belong to the queried name or to its CNAME chain. Hickory checks each record
+/// only against its own zone, so an on-path attacker could otherwise answer with records of an
+/// unsigned zone.
 pub(super) fn is_answer(records: &[Record], name: &Name, kind: RecordType) -> bool {
     let alias = |name: &Name| {
         records.iter().find_map(|record| match &record.data {
@@ -306,7 +311,7 @@ pub(super) fn is_answer(records: &[Record], name: &Name, kind: RecordType) -> bo
             _ => None,
         })
     };
-    // No longer than the list, so that a circle comes to an end.
+    // The number of records bounds the chain, so that a CNAME loop ends.
     let names = std::iter::successors(Some(name), |&name| alias(name)).take(records.len() + 1);
     let names: Vec<&Name> = names.collect();
     let is_wanted = |record: &&Record| [kind, RecordType::CNAME].contains(&record.record_type());
@@ -314,7 +319,7 @@ pub(super) fn is_answer(records: &[Record], name: &Name, kind: RecordType) -> bo
     wanted.all(|record| record.proof != Proof::Bogus && names.contains(&&record.name))
 }
 
-/// Nothing proves nothing.
+/// The weakest DNSSEC status among the records. An empty list is insecure.
 fn weakest(records: &[Record]) -> Security {
     let secure = |record: &Record| record.proof == Proof::Secure;
     if !records.is_empty() && records.iter().all(secure) {
@@ -346,7 +351,7 @@ mod tests {
         record
     }
 
-    /// "There is nothing", with SOA records of these zones.
+    /// A NODATA response with the SOA records of these zones.
     fn denial(zones: &[(&str, Proof)]) -> NetError {
         let soa = SOA::new(name("ns.test."), name("root.test."), 1, 3600, 600, 86400, 600);
         let authority =
@@ -358,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_zone_above_a_name_can_say_that_no_proof_is_needed() {
+    fn only_an_unsigned_ancestor_zone_excuses_a_missing_proof() {
         let owner = name("_25._tcp.mx.d.test.");
         for (zones, holds) in [
             (&[("d.test.", Proof::Insecure)][..], true),
@@ -375,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_other_names_are_no_answer() {
+    fn records_of_unrelated_names_are_rejected() {
         let exchanger = |owner: &str, proof| {
             record(owner, RData::MX(MX::new(10, name("mx.other.test."))), proof)
         };

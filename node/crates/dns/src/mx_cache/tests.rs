@@ -13,7 +13,7 @@ const CONFIG: &str = "<mx-rollup-list>\n mx mx.big.test big.rollup\n</mx-rollup-
 
 type Answer = Result<Vec<Mx>, DnsError>;
 
-/// Gives every domain the same answer, and counts.
+/// A fake resolver that gives every domain the same MX result and counts the queries.
 struct Names(Mutex<(Answer, usize)>);
 
 impl Names {
@@ -52,7 +52,7 @@ fn at(hosts: &[(u16, &str)]) -> Answer {
     Ok(hosts.iter().map(|&(preference, host)| Mx { preference, host: host.to_owned() }).collect())
 }
 
-/// As if time had passed.
+/// Makes every cache entry stale.
 fn grow_old(exchangers: &Exchangers) {
     let now = monotonic();
     for known in exchangers.known.lock().values_mut() {
@@ -61,7 +61,7 @@ fn grow_old(exchangers: &Exchangers) {
 }
 
 #[tokio::test]
-async fn exchangers_decide_where_mail_is_at_home() {
+async fn mx_records_determine_the_queue_domain() {
     let config = Config::from_text(CONFIG).unwrap();
     for (answer, domain, expected) in [
         (at(&[(10, "mx.big.test")]), "member.test", "big.rollup"),
@@ -79,7 +79,7 @@ async fn exchangers_decide_where_mail_is_at_home() {
         let (exchangers, _) = Exchangers::new(Names::new(answer.clone()));
         let home = exchangers.home(&config, domain, DEFAULT_VMTA).await;
         assert_eq!(home.as_deref(), Ok(expected), "{domain} {answer:?}");
-        // What was found out is known from then on.
+        // The result is now cached.
         assert_eq!(exchangers.queue_domain(&config, domain, DEFAULT_VMTA), expected, "{domain}");
         assert!(exchangers.is_settled(&config, expected, DEFAULT_VMTA), "{expected}");
     }
@@ -88,17 +88,17 @@ async fn exchangers_decide_where_mail_is_at_home() {
 }
 
 #[tokio::test]
-async fn an_old_answer_is_better_than_none() {
+async fn a_stale_result_is_used_when_the_lookup_fails() {
     let config = Config::from_text(CONFIG).unwrap();
     let names = Names::new(Err(DnsError::Temporary("no answer".to_owned())));
     let (exchangers, _) = Exchangers::new(Arc::clone(&names) as Arc<dyn Resolve>);
     let home = || exchangers.home(&config, "member.test", DEFAULT_VMTA);
     assert_eq!(home().await, Err("no answer".to_owned()));
     names.say(at(&[(10, "mx.big.test")]));
-    assert_eq!(home().await, Err("no answer".to_owned()), "mail of others would wait for it");
+    assert_eq!(home().await, Err("no answer".to_owned()), "the failure is cached, so that other mail does not wait");
     assert_eq!(names.asked(), 1);
     let rollup = exchangers.rollup(&config, "member.test", DEFAULT_VMTA).await;
-    assert_eq!(rollup, Ok(Some("big.rollup".to_owned())), "a queue waits for its own answer");
+    assert_eq!(rollup, Ok(Some("big.rollup".to_owned())), "a queue retries its own lookup");
     assert_eq!(home().await.as_deref(), Ok("big.rollup"));
     names.say(Err(DnsError::Temporary("no answer".to_owned())));
     let asked = names.asked();
@@ -108,20 +108,20 @@ async fn an_old_answer_is_better_than_none() {
     for _ in 0..3 {
         assert_eq!(home().await.as_deref(), Ok("big.rollup"));
     }
-    assert_eq!(names.asked(), asked + 1, "nobody waits for each message");
-    assert!(exchangers.answer("member.test").await.is_err(), "its name servers are silent");
+    assert_eq!(names.asked(), asked + 1, "the failed lookup is not repeated for each message");
+    assert!(exchangers.answer("member.test").await.is_err(), "the current result is still the failure");
     names.say(at(&[(10, "mx.small.test")]));
     grow_old(&exchangers);
     assert_eq!(home().await.as_deref(), Ok("member.test"));
     names.say(at(&[(10, "mx.big.test")]));
     exchangers.forget("other.test");
-    assert_eq!(home().await.as_deref(), Ok("member.test"), "another one was forgotten");
+    assert_eq!(home().await.as_deref(), Ok("member.test"), "only another domain was evicted");
     exchangers.forget("member.test");
     assert_eq!(home().await.as_deref(), Ok("big.rollup"));
 }
 
 #[tokio::test]
-async fn new_mail_waits_for_no_answer_and_asks_once() {
+async fn new_mail_does_not_wait_and_triggers_one_background_lookup() {
     let config = Config::from_text(CONFIG).unwrap();
     let names = Names::new(at(&[(10, "mx.big.test")]));
     let (exchangers, looking) = Exchangers::new(Arc::clone(&names) as Arc<dyn Resolve>);
@@ -133,7 +133,7 @@ async fn new_mail_waits_for_no_answer_and_asks_once() {
     }
     assert_eq!(queue(), "big.rollup");
     assert_eq!(names.asked(), 1);
-    // What is old is used, and looked up behind the message's back.
+    // A stale entry is used while it is refreshed in the background.
     grow_old(&exchangers);
     names.say(at(&[(10, "mx.small.test")]));
     assert_eq!(queue(), "big.rollup");
@@ -145,5 +145,5 @@ async fn new_mail_waits_for_no_answer_and_asks_once() {
 
     let empty = Config::from_text("").unwrap();
     assert_eq!(exchangers.queue_domain(&empty, "new.test", DEFAULT_VMTA), "new.test");
-    assert_eq!(names.asked(), 2, "without a list nobody asks");
+    assert_eq!(names.asked(), 2, "no lookups are made without a rollup list");
 }

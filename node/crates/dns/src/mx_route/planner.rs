@@ -1,4 +1,4 @@
-//! Looks up what a route needs and puts it in order.
+//! The route planner: makes the DNS lookups that a route needs and orders the resulting candidates.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
@@ -10,10 +10,10 @@ use rand::seq::SliceRandom as _;
 use super::{Candidate, Hop, RouteError, Sender, Target, graver};
 use crate::{DnsError, Mx, Resolve};
 
-/// Mail exchangers of one domain that are looked at.
+/// The maximum number of MX hosts per domain that are considered.
 const HOSTS_MAX: usize = 10;
 
-/// One plan being made.
+/// The state for planning one route.
 pub(super) struct Planner<'a> {
     pub(super) resolver: &'a dyn Resolve,
     pub(super) sender: &'a Sender,
@@ -67,7 +67,8 @@ impl Planner<'_> {
         Ok(found.into_iter().map(|c| Candidate { domain: domain.clone(), ..c }).collect())
     }
 
-    /// Drops this server and all that are no better: mail must get closer to its destination.
+    /// Removes this server and all MX hosts that are not preferred over it, so that mail always
+    /// moves closer to its destination.
     fn before_own_name(&self, mut records: Vec<Mx>) -> Result<Vec<Mx>, RouteError> {
         let own = records.iter().find(|mx| self.sender.is_named(&mx.host)).map(|mx| mx.preference);
         if let Some(own) = own {
@@ -79,7 +80,8 @@ impl Planner<'_> {
         if records.is_empty() { Err(RouteError::Loop) } else { Ok(records) }
     }
 
-    /// Looks the hosts up, all at once, and cuts where an address is this server's own.
+    /// Resolves all hosts concurrently. If one has this server's own address, removes it and all
+    /// hosts that are not preferred over it.
     async fn reachable(
         &mut self,
         records: Vec<Mx>,
@@ -97,7 +99,7 @@ impl Planner<'_> {
                     own = own.or(Some(mx.preference));
                 }
                 Ok(new) => found.extend(new),
-                // An exchanger that does not exist does not make its domain disappear.
+                // A nonexistent MX host does not mean that the domain does not exist.
                 Err(RouteError::NoSuchDomain) => {}
                 Err(error) => why = graver(why, error),
             }
@@ -109,7 +111,7 @@ impl Planner<'_> {
         if found.is_empty() { Err(why) } else { Ok(found) }
     }
 
-    /// The addresses of a host, families in turn, IPv6 first.
+    /// The candidates for one host, alternating between address families and starting with IPv6.
     fn candidates(
         &mut self,
         host: &str,

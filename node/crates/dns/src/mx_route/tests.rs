@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use super::*;
 use crate::Mx;
 
-/// A resolver that knows what a test tells it.
+/// A fake resolver that answers from records supplied by the test.
 #[derive(Default)]
 struct Zone {
     mx: HashMap<String, Result<Vec<Mx>, DnsError>>,
@@ -97,7 +97,7 @@ async fn check(lines: &[&str], domain: &str, expected: Result<&[&str], RouteErro
 }
 
 #[tokio::test]
-async fn exchangers_are_tried_by_preference_and_families_in_turn() {
+async fn mx_hosts_are_ordered_by_preference_with_alternating_families() {
     let zone = [
         "d.test mx 20 two.test",
         "d.test mx 10 one.test",
@@ -111,7 +111,7 @@ async fn exchangers_are_tried_by_preference_and_families_in_turn() {
 }
 
 #[tokio::test]
-async fn equals_are_shuffled_by_the_seed() {
+async fn hosts_of_equal_preference_are_shuffled_by_the_seed() {
     let lines: Vec<String> = (1..=4)
         .flat_map(|n| [format!("d.test mx 10 h{n}.test"), format!("h{n}.test a 192.0.2.{n}")])
         .collect();
@@ -128,13 +128,13 @@ async fn equals_are_shuffled_by_the_seed() {
 }
 
 #[tokio::test]
-async fn a_domain_without_exchangers_is_its_own() {
+async fn a_domain_without_mx_records_is_its_own_implicit_mx() {
     check(&["d.test mx none", "d.test a 192.0.2.1"], "d.test", Ok(&["0 d.test 192.0.2.1:25"]))
         .await;
     check(&["d.test mx none"], "d.test", Err(RouteError::NoMx)).await;
     check(&["d.test mx none", "d.test a down"], "d.test", Err(down().into())).await;
     check(&[], "d.test", Err(RouteError::NoSuchDomain)).await;
-    // Without an answer about MX records nothing may be concluded from an address.
+    // If the MX lookup fails, the address record must not be used as an implicit MX.
     check(&["d.test mx down", "d.test a 192.0.2.1"], "d.test", Err(down().into())).await;
     let zone = Zone::new(&["d.test mx none", "d.test a 192.0.2.1"]);
     let strict = Sender { needs_mx: true, ..sender() };
@@ -142,15 +142,15 @@ async fn a_domain_without_exchangers_is_its_own() {
 }
 
 #[tokio::test]
-async fn a_null_exchanger_refuses_mail() {
+async fn a_null_mx_rejects_mail() {
     check(&["d.test mx 0 .", "d.test a 192.0.2.1"], "d.test", Err(RouteError::NullMx)).await;
-    // Beside others it means nothing.
+    // A null MX is ignored if there are other MX records.
     let zone = ["d.test mx 0 .", "d.test mx 10 one.test", "one.test a 192.0.2.1"];
     check(&zone, "d.test", Ok(&["10 one.test 192.0.2.1:25"])).await;
 }
 
 #[tokio::test]
-async fn exchangers_without_an_address_are_passed_over() {
+async fn mx_hosts_without_an_address_are_skipped() {
     let zone = [
         "d.test mx 5 gone.test",
         "d.test mx 6 bare.test",
@@ -166,7 +166,7 @@ async fn exchangers_without_an_address_are_passed_over() {
 }
 
 #[tokio::test]
-async fn mail_never_goes_to_this_server_or_away_from_its_destination() {
+async fn this_server_and_equal_or_less_preferred_hosts_are_excluded() {
     let zone = [
         "d.test mx 10 one.test",
         "d.test mx 20 us.test",
@@ -179,7 +179,7 @@ async fn mail_never_goes_to_this_server_or_away_from_its_destination() {
     ];
     check(&zone, "d.test", Ok(&["10 one.test 192.0.2.1:25"])).await;
     check(&zone[1..], "d.test", Err(RouteError::Loop)).await;
-    // The same by its address under another name.
+    // This server is also recognized by its address under another name.
     let alias = [
         "d.test mx 10 one.test",
         "d.test mx 20 alias.test",
@@ -229,7 +229,7 @@ async fn literals_need_no_look_up() {
 }
 
 #[tokio::test]
-async fn a_family_that_cannot_be_sent_from_is_no_failure_of_the_domain() {
+async fn an_unreachable_address_family_is_a_temporary_error() {
     let zone = Zone::new(&["d.test mx 10 six.test", "six.test a 2001:db8::1"]);
     let old = Sender { ipv6: false, ..sender() };
     let found = plan(&zone, "d.test", 25, &old, 0).await;
@@ -251,7 +251,7 @@ async fn a_plan_is_bounded() {
 }
 
 #[tokio::test]
-async fn a_host_with_very_many_addresses_leaves_room_for_those_behind_it() {
+async fn a_host_with_many_addresses_does_not_crowd_out_later_hosts() {
     let mut lines: Vec<String> = (1..=200).map(|n| format!("many.test a 192.0.2.{n}")).collect();
     lines.retain(|line| line != "many.test a 192.0.2.99");
     for line in ["d.test mx 10 many.test", "d.test mx 20 one.test", "one.test a 198.51.100.1"] {
@@ -261,11 +261,11 @@ async fn a_host_with_very_many_addresses_leaves_room_for_those_behind_it() {
     let found = plan(&zone, "d.test", 25, &sender(), 0).await.unwrap();
     assert_eq!((found.len(), found[10].host.as_str()), (11, "one.test"));
     let found = plan(&zone, "many.test", 25, &sender(), 0).await.unwrap();
-    assert_eq!(found.len(), CANDIDATES_MAX, "it is alone");
+    assert_eq!(found.len(), CANDIDATES_MAX, "a single host may fill the whole route");
 }
 
 #[tokio::test]
-async fn configured_hosts_go_by_levels() {
+async fn configured_hosts_are_ordered_by_level() {
     let zone = Zone::new(&[
         "d.test mx 20 two.test",
         "d.test mx 10 one.test",

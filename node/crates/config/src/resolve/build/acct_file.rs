@@ -1,4 +1,4 @@
-//! `<acct-file>`.
+//! Builds the settings of `<acct-file>` sections.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::syntax::network::domain_to_ascii;
 use crate::syntax::position::Text;
 use crate::syntax::value::Value;
 
-/// Smaller files are not rotated for their size.
+/// The lowest allowed value of `max-size`.
 const MIN_MAX_SIZE_BYTES: u64 = 1 << 20;
 
 /// All accounting files, in file order.
@@ -54,7 +54,7 @@ pub(super) fn acct_files(root: &Checked, diagnostics: &mut Diagnostics) -> Vec<A
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// A file, or after `|` a program and its arguments.
+/// Parses the section's argument: a file path, or `|` followed by a command and its arguments.
 fn target(section: &Checked) -> Result<AcctTarget, Diagnostic> {
     let at = &section.argument;
     let Some(command) = section.name.strip_prefix('|') else {
@@ -69,7 +69,7 @@ fn target(section: &Checked) -> Result<AcctTarget, Diagnostic> {
                 rest = after;
             }
             Ok(None) if words.is_empty() => {
-                return Err(Diagnostic::error(at, "a command is expected behind |"));
+                return Err(Diagnostic::error(at, "a command is expected after |"));
             }
             Ok(None) => return Ok(AcctTarget::Pipe(words)),
             Err(error) => return Err(Diagnostic::error(at, error.to_string())),
@@ -77,7 +77,7 @@ fn target(section: &Checked) -> Result<AcctTarget, Diagnostic> {
     }
 }
 
-/// What is said of moving files means nothing while they stay.
+/// Warns about directives that have no effect without `move-to`.
 fn without_move(own: &View<'_>, diagnostics: &mut Diagnostics) {
     if own.path("move-to").is_some() {
         return;
@@ -97,12 +97,13 @@ fn max_size(own: &View<'_>, diagnostics: &mut Diagnostics) -> u64 {
     if let Some(setting) = own.last("max-size")
         && size < MIN_MAX_SIZE_BYTES
     {
-        diagnostics.error(setting.at(0), "max-size is at least 1M");
+        diagnostics.error(setting.at(0), "max-size must be at least 1M");
     }
     size
 }
 
-/// The record types and their columns: `*` for a type without `record-fields`.
+/// The record types and their columns. A type without `record-fields` gets the default columns
+/// (`*`).
 fn columns(
     settings: &Settings,
     own: &View<'_>,
@@ -193,7 +194,7 @@ fn queue_filter(own: &View<'_>) -> Vec<QueuePattern> {
     list.iter().map(pattern).collect()
 }
 
-/// The pattern as it fits names of queues, whose domains have the form of the DNS.
+/// Converts the domain in a queue pattern to ASCII (Punycode), the form that queue names use.
 fn queue_pattern(text: &str) -> String {
     let (queue, vmta) = text.find('/').map_or((text, ""), |end| text.split_at(end));
     let start = ["[*.]", "*."].into_iter().find(|start| queue.starts_with(start)).unwrap_or("");
@@ -204,7 +205,7 @@ fn queue_pattern(text: &str) -> String {
     }
 }
 
-/// `map-header-to-field TYPE header_X FIELD`.
+/// Parses the `map-header-to-field TYPE header_X FIELD` directives.
 fn header_maps(
     settings: &Settings,
     records: &[RecordColumns],
@@ -222,7 +223,7 @@ fn header_maps(
 }
 
 fn no_rows(kind: RecordType) -> String {
-    format!("`records` does not name {}: these fields have no rows", kind.short())
+    format!("`records` does not include {}: these fields are never written", kind.short())
 }
 
 fn header_map(setting: &Setting) -> Result<HeaderMap, Diagnostic> {

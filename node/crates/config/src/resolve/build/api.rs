@@ -1,4 +1,4 @@
-//! `<transmissions-api>` and its listeners.
+//! Builds the settings of `<transmissions-api>` and its listeners.
 
 use super::listener::{certificate, groups, suites};
 use super::{Checked, Diagnostic, Diagnostics, Scope, Settings, View, sections, view};
@@ -6,7 +6,8 @@ use crate::model::api::{Api, ApiListener};
 use crate::settings::{ServerTls, TlsVersions};
 use crate::syntax::network::parse_listen;
 
-/// All that is said of the interface. A listener stands in its section, or at the top level.
+/// Collects all settings of the HTTP API. A listener may be nested in `<transmissions-api>` or
+/// appear at the top level.
 pub(super) fn api(root: &Checked, global: &Settings, diagnostics: &mut Diagnostics) -> Api {
     let all = || sections(root, Scope::TransmissionsApi);
     let settings = Settings::new(all().flat_map(|section| section.settings.iter().cloned()));
@@ -39,18 +40,19 @@ fn listener(section: &Checked, global: &Settings) -> Result<ApiListener, Diagnos
     let settings = Settings::new(section.settings.iter().cloned());
     let own = view(Scope::TransmissionsApiListener, &settings);
     let Some(tls) = tls(&own, global) else {
-        let message = "this listener is not opened: it speaks TLS only, and has no certificate";
+        let message = "this listener is not opened: it requires TLS but has no certificate";
         let warning = Diagnostic::warning(&section.argument, message);
         return Err(warning.with_help("add tls-certificate FILE"));
     };
     if !tls.versions.v1_2 && !tls.versions.v1_3 {
-        let message = "no version of TLS is left: TLS 1.2 and TLS 1.3 are both switched off";
+        let message = "no TLS version is enabled: TLS 1.2 and TLS 1.3 are both turned off";
         return Err(Diagnostic::error(&section.argument, message));
     }
     Ok(ApiListener { address, tls })
 }
 
-/// Key exchange groups are those of SMTP; the rest is the listener's own.
+/// The listener's TLS settings. Key exchange groups come from `smtp-server-tls-groups`, everything
+/// else from the listener's section.
 fn tls(own: &View<'_>, global: &Settings) -> Option<ServerTls> {
     Some(ServerTls {
         certificate: own.last("tls-certificate").and_then(certificate)?,

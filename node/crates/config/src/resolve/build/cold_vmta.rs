@@ -1,5 +1,5 @@
-//! `auto-cold-virtual-mta`, the old form of `cold-virtual-mta`, which makes the cold virtual MTA by
-//! itself: everything but its addresses is as in the virtual MTA that warms it up.
+//! `auto-cold-virtual-mta`, the legacy form of `cold-virtual-mta`. It creates the cold virtual MTA
+//! automatically, as a copy of the warm one with different source addresses.
 
 use std::collections::HashMap;
 
@@ -8,10 +8,11 @@ use super::{Checked, Diagnostic, Diagnostics, Scope, merged};
 use crate::settings::{Config, VirtualMta};
 
 const DIRECTIVE: &str = "auto-cold-virtual-mta";
-/// What the name of the cold one has behind that of the other.
+/// Appended to the name of the warm virtual MTA to form the name of the cold one.
 const SUFFIX: &str = "-cold";
 
-/// Adds the virtual MTAs that are made so, and notes whether there is any to warm up.
+/// Adds the automatically created cold virtual MTAs, and records whether any virtual MTA is being
+/// warmed up.
 pub(super) fn add(root: &Checked, config: &mut Config, diagnostics: &mut Diagnostics) {
     for (section, settings) in merged(root, Scope::VirtualMta) {
         let Some(line) = settings.all(DIRECTIVE).iter().find(|line| line.value(0).is_some()) else {
@@ -23,7 +24,7 @@ pub(super) fn add(root: &Checked, config: &mut Config, diagnostics: &mut Diagnos
         let Some(warm) = config.vmtas.get_mut(&section.name) else { continue };
         warm.cold.push(cold.clone());
         if is_taken {
-            let error = Diagnostic::error(&line.keyword, format!("`{cold}` exists already"));
+            let error = Diagnostic::error(&line.keyword, format!("`{cold}` already exists"));
             diagnostics.push(error.with_help(format!("write cold-virtual-mta {cold}")));
             continue;
         }
@@ -37,7 +38,7 @@ pub(super) fn add(root: &Checked, config: &mut Config, diagnostics: &mut Diagnos
     config.rules.warms_up = config.vmtas.values().any(|vmta| !vmta.cold.is_empty());
 }
 
-/// Whatever there is of one virtual MTA, the other has, too.
+/// Copies the entry of the virtual MTA `from`, if there is one, to the virtual MTA `to`.
 fn copy<T: Clone>(of_vmtas: &mut HashMap<String, T>, from: &str, to: &str) {
     if let Some(known) = of_vmtas.get(from).cloned() {
         of_vmtas.insert(to.to_owned(), known);

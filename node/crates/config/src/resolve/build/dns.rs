@@ -1,11 +1,11 @@
-//! `<dns>`: domains whose records are kept in the cache.
+//! Builds the settings of `<dns>`: the domains whose records are precached.
 
 use super::{Checked, Diagnostics, Scope, Settings, sections, view};
 use crate::settings::Precached;
 use crate::syntax::network::parse_host;
 
-/// The domains of the file, one a line; lines that begin with # are comments. Those beyond the limit are
-/// left out.
+/// Reads the domains from `precached-domains-file`, one per line. Lines that begin with `#` are
+/// comments. Domains beyond `precached-max-domains` are ignored.
 pub(super) fn precached(root: &Checked, diagnostics: &mut Diagnostics) -> Precached {
     let settings = sections(root, Scope::Dns).flat_map(|section| section.settings.iter().cloned());
     let settings = Settings::new(settings);
@@ -19,7 +19,7 @@ pub(super) fn precached(root: &Checked, diagnostics: &mut Diagnostics) -> Precac
             continue;
         }
         if domains.len() == most {
-            let message = format!("precached-max-domains allows {most}: the rest is left out");
+            let message = format!("precached-max-domains allows {most}: the remaining domains are ignored");
             diagnostics.warning(line, message);
             break;
         }

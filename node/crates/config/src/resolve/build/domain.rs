@@ -1,4 +1,4 @@
-//! `<domain>` settings of one queue.
+//! Builds the effective `<domain>` settings of one queue.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::syntax::value::Value;
 /// Recipients per transaction when the configuration says unlimited.
 const MAX_RCPT_PER_TRANSACTION: u32 = 100_000;
 
-/// Reads everything that delivery asks for out of the layers of one queue.
+/// Resolves all delivery settings of one queue from its layers of `<domain>` sections.
 pub(crate) fn domain_settings(view: &View<'_>) -> DomainSettings {
     let port = view.number("default-smtp-port");
     let delivery_type = delivery_type(view);
@@ -117,8 +117,8 @@ pub(crate) fn domain_settings(view: &View<'_>) -> DomainSettings {
     }
 }
 
-/// A program is started for each recipient, or a web server asked, and the result recorded before the
-/// next.
+/// The maximum number of recipients per transaction. It is 1 for pipe and HTTP delivery, which run
+/// the command or send the request for one recipient and record the result before the next.
 fn max_rcpt(view: &View<'_>, delivery_type: &DeliveryType) -> u32 {
     if matches!(delivery_type, DeliveryType::Pipe { .. } | DeliveryType::Http(_)) {
         return 1;
@@ -138,14 +138,14 @@ fn priority(view: &View<'_>) -> Priority {
     Priority { level, interruption }
 }
 
-/// A schedule that allows nothing on any day is none.
+/// The daily warm-up quotas. A schedule that is zero on every day is treated as no schedule.
 fn cold_schedule(view: &View<'_>) -> Arc<[u64]> {
     let text = view.text("max-cold-virtual-mta-msg").unwrap_or_default();
     let schedule = parse_schedule(&text).unwrap_or_default();
     if schedule.iter().any(|most| *most > 0) { schedule.into() } else { Arc::default() }
 }
 
-/// Limits of a queue that back-off mode has directives of its own for.
+/// The back-off mode counterparts of a queue's limit directives.
 const IN_BACKOFF: [&str; 4] = [
     "backoff-max-smtp-out",
     "backoff-max-msg-rate",
@@ -153,8 +153,9 @@ const IN_BACKOFF: [&str; 4] = [
     "backoff-max-data-volume-rate",
 ];
 
-/// The directive that sets a limit in back-off mode, by that of normal mode. Without a line of its own
-/// nothing allows more in back-off mode than out of it.
+/// Given the directive of a normal-mode limit, returns the directive that applies in back-off mode.
+/// Unless the back-off directive is set explicitly, back-off mode never allows more than normal
+/// mode.
 pub(crate) fn limit_in_backoff<'n>(view: &View<'_>, usual: &'n str) -> &'n str {
     let own = IN_BACKOFF.into_iter().find(|own| own.strip_prefix("backoff-") == Some(usual));
     let counts = |own: &&str| {
@@ -198,7 +199,8 @@ fn delivery_type(view: &View<'_>) -> DeliveryType {
     available.unwrap_or(DeliveryType::Unavailable(kind))
 }
 
-/// The web server that gets the mail: what is said of receiving servers holds for it, too.
+/// The endpoint for HTTP delivery. It uses the same TLS settings and timeouts as delivery to SMTP
+/// servers.
 fn endpoint(view: &View<'_>) -> Option<Endpoint> {
     Some(Endpoint {
         url: view.text("http-delivery-url")?.parse().ok()?,
@@ -265,7 +267,8 @@ fn disabled_records(view: &View<'_>) -> Vec<RecordType> {
     }
 }
 
-/// The old form holds for every address that no line of the new one names.
+/// Connection limits per source address. The legacy `max-smtp-out-per-source-ip` applies to every
+/// address that no `source-ip-max-smtp-out` line covers.
 fn per_source_connections(view: &View<'_>) -> PerSource<u32> {
     let mut limits = view.per_source("source-ip-max-smtp-out", count);
     if let Some(limit) = view.limit("max-smtp-out-per-source-ip") {
@@ -274,7 +277,7 @@ fn per_source_connections(view: &View<'_>) -> PerSource<u32> {
     PerSource(limits)
 }
 
-/// How many; none is unlimited, and so is 0.
+/// Reads a value as a limit. `None` means unlimited, which is also the meaning of 0.
 pub(super) fn count(value: &Value) -> Option<u32> {
     match value {
         Value::Integer(n) if *n > 0 => Some(u32::try_from(*n).unwrap_or(u32::MAX)),

@@ -1,4 +1,4 @@
-//! `domain-key` lines, and what they are about.
+//! Builds the DKIM key tables from `domain-key` directives.
 
 use super::virtual_mta::members;
 use super::{Checked, Diagnostic, Diagnostics, Macros, Scope, Setting, Settings, merged, sections};
@@ -6,10 +6,10 @@ use crate::model::domain_keys::{DomainKey, DomainKeys, KeyTable};
 use crate::settings::CertificateFile;
 use crate::syntax::network::{DomainPattern, parse_host};
 
-/// What stands before the place of a key that is in a vault.
+/// The prefix of a key location that refers to a vault.
 const VAULT: &str = "{vault}";
 
-/// Reads the keys of all places. A virtual MTA has its own, then those of its pools.
+/// Reads the keys of all scopes. A virtual MTA gets its own keys first, then the keys of its pools.
 pub(super) fn domain_keys(
     root: &Checked,
     global: &Settings,
@@ -37,7 +37,7 @@ pub(super) fn domain_keys(
     keys
 }
 
-/// The domains that a key is for, and the key.
+/// A key and the domains that it signs for.
 type Entry = (Vec<DomainPattern>, DomainKey);
 
 struct Reader<'a> {
@@ -62,7 +62,7 @@ impl Reader<'_> {
     }
 }
 
-/// `SELECTOR,DOMAIN,FILE`, with blanks around the commas or without.
+/// Parses `SELECTOR,DOMAIN,FILE`. Spaces around the commas are optional.
 fn entry(setting: &Setting, macros: &Macros, password: Option<&str>) -> Result<Entry, Diagnostic> {
     let text = setting.at(0);
     let parts = text.split(',');
@@ -73,13 +73,13 @@ fn entry(setting: &Setting, macros: &Macros, password: Option<&str>) -> Result<E
         _ => return Err(Diagnostic::error(text, "SELECTOR,DOMAIN,FILE is expected")),
     };
     if file.as_str().starts_with(VAULT) {
-        let message = "keys in a vault are not available: nothing is signed with this one";
+        let message = "keys in a vault are not supported: no mail is signed with this key";
         return Err(Diagnostic::warning(&file, message)
             .with_help("put the key into a file; a Vault Agent can write it there"));
     }
     let name = selector.as_str().trim_matches('"');
     if parse_host(name).is_err() {
-        return Err(Diagnostic::error(selector, format!("`{name}` cannot be a selector")));
+        return Err(Diagnostic::error(selector, format!("`{name}` is not a valid selector")));
     }
     let path = file.as_str().trim_matches('"').into();
     let key = DomainKey {

@@ -1,4 +1,4 @@
-//! `dummy-smtp-…`: a service that throws all mail away.
+//! Builds the `dummy-smtp-…` settings, for an SMTP sink that discards all mail.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -7,10 +7,11 @@ use super::{Diagnostic, Diagnostics, Scope, Settings, view};
 use crate::settings::{DummySmtp, SmtpListener};
 use crate::syntax::value::Value;
 
-/// The only way of choosing what is refused.
+/// The only supported method of choosing which mail to reject.
 const BY_CHANCE: &str = "random";
 
-/// Reads its lines. None while it is off, or where it would take the place of a real listener.
+/// Reads the sink's directives. Returns `None` if the sink is disabled or its address conflicts
+/// with a real listener.
 pub(super) fn dummy_smtp(
     global: &Settings,
     listeners: &[SmtpListener],
@@ -20,14 +21,15 @@ pub(super) fn dummy_smtp(
     let port = u16::try_from(top.number("dummy-smtp-port")).ok().filter(|port| *port != 0)?;
     let ip = match top.value("dummy-smtp-ip") {
         Some(Value::Address(ip)) => *ip,
-        // Whoever finds it from elsewhere could take it for a server that keeps mail.
+        // Default to loopback, because a remote client could mistake the sink for a server that
+        // stores mail.
         _ => IpAddr::V4(Ipv4Addr::LOCALHOST),
     };
     let address = SocketAddr::new(ip, port);
     if let Some(real) = listeners.iter().find(|real| overlap(real.address, address)) {
         let message =
-            format!("smtp-listener {} has the address of the dummy service", real.address);
-        let help = "the dummy service throws mail away: give it a port of its own";
+            format!("smtp-listener {} has the same address as the dummy service", real.address);
+        let help = "the dummy service discards mail: give it its own port";
         let place = top.last("dummy-smtp-port")?;
         diagnostics.push(Diagnostic::error(place.at(0), message).with_help(help));
         return None;
@@ -35,7 +37,7 @@ pub(super) fn dummy_smtp(
     let method = top.last("dummy-smtp-blacklist-bounce-method");
     let is_other = |word: &str| !word.eq_ignore_ascii_case(BY_CHANCE);
     if let Some(method) = method.filter(|method| method.text(0).is_some_and(is_other)) {
-        let message = "mail is refused by chance: `random` is the only method known";
+        let message = "mail is rejected at random: `random` is the only supported method";
         diagnostics.warning(method.at(0), message);
     }
     Some(DummySmtp {
@@ -53,7 +55,7 @@ pub(super) fn dummy_smtp(
     })
 }
 
-/// Could a client of one address meet the listener of the other?
+/// Whether a connection to one address could reach a listener bound to the other.
 fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     let any = one.ip().is_unspecified() || other.ip().is_unspecified();
     one.port() == other.port()
@@ -73,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_off_and_never_at_the_address_of_a_real_listener() {
+    fn sink_is_off_by_default_and_cannot_share_the_address_of_a_real_listener() {
         let refused = None;
         for (lines, expected) in [
             ("", Some("off")),
@@ -92,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_it_offers_and_refuses() {
+    fn reads_extension_latency_and_rejection_settings() {
         let lines = "dummy-smtp-port 2525\ndummy-smtp-has-chunking yes\ndummy-smtp-latency 20\n\
                      dummy-smtp-blacklist /etc/convoy/refused\n\
                      dummy-smtp-blacklist-bounce-percent 4\n";

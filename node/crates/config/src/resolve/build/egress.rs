@@ -1,4 +1,4 @@
-//! The ways by which mail leaves: addresses of nodes, and those of proxies.
+//! Egress sources: the addresses that mail is sent from, either on the nodes or on proxies.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -9,17 +9,17 @@ use super::{Checked, Diagnostic, Diagnostics, Scope, Setting, Settings, merged, 
 use crate::settings::{ByProxy, ProxyServer, ProxyVersion, SourceHost};
 use crate::syntax::network::{parse_proxy_client, parse_proxy_server};
 
-/// The addresses of each `<proxy>`, as sources of mail.
+/// The source addresses of each `<proxy>`, by proxy name.
 pub(super) type Proxies = HashMap<String, Vec<SourceHost>>;
 
-/// What one level says of how mail leaves.
+/// The egress settings of one scope: the top level or a virtual MTA.
 #[derive(Default)]
 pub(super) struct Ways {
     /// `smtp-source-host`.
     nodes: Vec<SourceHost>,
     /// `smtp-proxy-source-host`.
     lines: Vec<SourceHost>,
-    /// `use-proxy`; none where it is not given, empty for `""`.
+    /// `use-proxy`; `None` if it is not set, and empty for `""`.
     proxies: Option<Vec<SourceHost>>,
     /// `proxy-protocol`.
     version: Option<ProxyVersion>,
@@ -38,7 +38,7 @@ impl Ways {
             let others = ["smtp-source-host", "use-proxy"].map(|name| given(settings, name).last());
             for other in others.into_iter().flatten() {
                 let name = other.row.name;
-                let message = format!("{name} has no effect beside smtp-proxy-source-host");
+                let message = format!("{name} has no effect when smtp-proxy-source-host is used");
                 diagnostics.push(Diagnostic::warning(&other.keyword, message));
             }
         }
@@ -52,8 +52,8 @@ impl Ways {
         }
     }
 
-    /// The sources in force for a virtual MTA that says this, below what the top level says. Where
-    /// there is a proxy, no way leads past it.
+    /// The effective sources of a virtual MTA that has these settings, given the top-level settings
+    /// `top`. If a proxy applies, no source bypasses it.
     pub(super) fn within(&self, top: &Self) -> Vec<SourceHost> {
         let nodes = if self.nodes.is_empty() { &top.nodes } else { &self.nodes };
         match (&self.proxies, &top.proxies) {
@@ -71,7 +71,7 @@ impl Ways {
     }
 }
 
-/// The lines of a directive that say something: `""` does not.
+/// The occurrences of a directive that have a value, that is, not `""`.
 fn given<'a>(settings: &'a Settings, name: &str) -> impl Iterator<Item = &'a Setting> + use<'a> {
     settings.all(name).iter().filter(|setting| setting.value(0).is_some())
 }
@@ -82,13 +82,13 @@ fn changed(sources: &[SourceHost], change: impl Fn(&mut ByProxy)) -> Vec<SourceH
     sources
 }
 
-/// The proxies are connected to from these addresses.
+/// Returns the proxy sources, set to connect to the proxy from the local addresses in `nodes`.
 fn reached_from(proxies: &[SourceHost], nodes: &[SourceHost]) -> Vec<SourceHost> {
     let local: Arc<[IpAddr]> = nodes.iter().map(|node| node.address).collect();
     changed(proxies, |way| way.local = Arc::clone(&local))
 }
 
-/// The addresses of these proxies. Names that nobody has are reported elsewhere.
+/// The source addresses of the named proxies, in order. Unknown names are reported elsewhere.
 fn in_order(names: &[String], known: &Proxies) -> Vec<SourceHost> {
     let of = |(place, name)| {
         let sources: &[SourceHost] = known.get::<String>(name).map_or(&[], Vec::as_slice);
@@ -97,7 +97,7 @@ fn in_order(names: &[String], known: &Proxies) -> Vec<SourceHost> {
     names.iter().enumerate().flat_map(of).collect()
 }
 
-/// The sections `<proxy NAME>`.
+/// Builds the `<proxy NAME>` sections.
 pub(super) fn proxies(root: &Checked, diagnostics: &mut Diagnostics) -> Proxies {
     let mut all = Proxies::new();
     for (section, settings) in merged(root, Scope::Proxy) {
@@ -124,7 +124,7 @@ pub(super) fn proxies(root: &Checked, diagnostics: &mut Diagnostics) -> Proxies 
     all
 }
 
-/// `smtp-proxy-source-host LOCAL PROXY:PORT CLIENT[:PORT] HOST`.
+/// Parses `smtp-proxy-source-host LOCAL PROXY:PORT CLIENT[:PORT] HOST`.
 fn one_line(line: &Setting, diagnostics: &mut Diagnostics) -> Option<SourceHost> {
     let local: Arc<[IpAddr]> = diagnostics.keep(addresses(line))?.into();
     let server = diagnostics.keep(server(line, 1))?;
@@ -138,7 +138,7 @@ fn server(setting: &Setting, index: usize) -> Result<ProxyServer, Diagnostic> {
     parse_proxy_server(text).map_err(|message| Diagnostic::error(setting.at(index), message))
 }
 
-/// The address from which a proxy connects, and the name behind it.
+/// Parses the address that the proxy connects from, and the host name that follows it.
 fn source(
     setting: &Setting,
     index: usize,

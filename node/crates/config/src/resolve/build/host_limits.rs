@@ -1,4 +1,4 @@
-//! `mx-connection-limit` and `ip-connection-limit`.
+//! Builds the limits of `mx-connection-limit` and `ip-connection-limit`.
 
 use std::collections::HashMap;
 
@@ -18,9 +18,9 @@ pub(super) fn host_limits(
         let Some(limit) = setting.value(1).map(count) else { continue };
         for pattern in diagnostics.keep(macros.patterns(setting.at(0))).unwrap_or_default() {
             if matches!(pattern, DomainPattern::Literal(_)) {
-                let message = "no mail exchanger is called so: this line has no effect";
+                let message = "an MX host name cannot be an address literal: this line has no effect";
                 let warning = Diagnostic::warning(setting.at(0), message);
-                diagnostics.push(warning.with_help("ip-connection-limit is about addresses"));
+                diagnostics.push(warning.with_help("use ip-connection-limit for IP addresses"));
             }
             by_name.insert(pattern, limit);
         }

@@ -1,4 +1,4 @@
-//! `include-headers-from`: header lines that virtual MTAs add to what they send.
+//! `include-headers-from`: header lines that virtual MTAs add to outgoing messages.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -8,12 +8,12 @@ use super::{Checked, Diagnostics, Scope, Setting, Settings, merged, view};
 use crate::settings::Config;
 
 const DIRECTIVE: &str = "include-headers-from";
-/// Characters of a line (RFC 5322 2.1.1).
+/// The maximum length of a header line, in characters (RFC 5322 2.1.1).
 const MAX_LINE_CHARS: usize = 998;
-/// Bytes of one file: every message gets all of them.
+/// The maximum size of one header file. Its whole content is added to every message.
 const MAX_FILE_BYTES: usize = 16 * 1024;
 
-/// Gives each virtual MTA the lines of the top level, its own, and those of its pools.
+/// Gives each virtual MTA the top-level header lines, then its own, then those of its pools.
 pub(super) fn add(
     root: &Checked,
     global: &Settings,
@@ -29,7 +29,7 @@ pub(super) fn add(
     }
     for (_, settings) in merged(root, Scope::VirtualMtaPool) {
         let of_pool = lines(&settings, diagnostics);
-        // A member that is named twice has twice the weight, and no line twice.
+        // Listing a member twice doubles its weight, but must not duplicate the headers.
         let members = view(Scope::VirtualMtaPool, &settings).texts("virtual-mta");
         for member in members.into_iter().collect::<BTreeSet<_>>() {
             if let Some(own) = added.get_mut(&member) {
@@ -43,7 +43,7 @@ pub(super) fn add(
     }
 }
 
-/// The lines of all files that one section names, each with its end.
+/// Concatenates the header files that one section names. Each line ends in CRLF.
 fn lines(settings: &Settings, diagnostics: &mut Diagnostics) -> String {
     let mut text = String::new();
     for setting in settings.all(DIRECTIVE) {
@@ -74,15 +74,15 @@ fn file(setting: &Setting, diagnostics: &mut Diagnostics) -> String {
     text
 }
 
-/// A field, or a line that goes on with the one above it.
+/// Checks that a line is a header field or the folded continuation of one.
 fn check(line: &str, is_first: bool) -> Result<(), &'static str> {
     let is_field = || line.split_once(':').is_some_and(|(name, _)| is_field_name(name));
     let is_folded = line.starts_with([' ', '\t']);
     if line.len() > MAX_LINE_CHARS {
-        return Err("a header line has at most 998 characters");
+        return Err("a header line may have at most 998 characters");
     }
     if !line.chars().all(|c| c == '\t' || matches!(c, ' '..='~')) {
-        return Err("a header has ASCII characters only");
+        return Err("a header may contain only ASCII characters");
     }
     if (is_folded && !is_first) || (!is_folded && is_field()) {
         return Ok(());

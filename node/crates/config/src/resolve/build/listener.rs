@@ -1,4 +1,5 @@
-//! `smtp-listener` in both forms, and the TLS of each.
+//! Builds the SMTP listeners and their TLS settings, from both the one-line and the section form of
+//! `smtp-listener`.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -10,11 +11,11 @@ use crate::syntax::network::parse_listen;
 use crate::syntax::position::Text;
 use crate::syntax::value::{Value, parse_bool};
 
-/// Where one listened before there were listeners.
+/// The legacy directive for the listen address, which predates `smtp-listener`.
 const OLD_ADDRESS: &str = "smtp-ip";
 const OLD_PORT: &str = "smtp-port";
 
-/// A directive of a listener's section, and the one of the top level that it takes the place of.
+/// A directive of a listener section, paired with the top-level directive that it overrides.
 type Names = [&'static str; 2];
 const AUTHORITIES: Names = ["tls-ca-file", "smtp-server-tls-ca-file"];
 const REVOKED: Names = ["tls-crl-file", "smtp-server-tls-crl-file"];
@@ -26,12 +27,12 @@ const VERSION_1_3: Names = ["tls-allow-tlsv1.3", "smtp-server-tls-allow-tlsv1.3"
 /// A listener as it is configured.
 struct Given {
     listener: SmtpListener,
-    /// What its section sets.
+    /// The settings in the listener's own section.
     own: Settings,
     at: Text,
 }
 
-/// All listeners: those of one line first, then sections.
+/// Builds all listeners: the one-line form first, then sections.
 pub(super) fn listeners(root: &Checked, diagnostics: &mut Diagnostics) -> Vec<SmtpListener> {
     let global = Settings::new(root.settings.iter().cloned());
     let mut kept: Vec<SmtpListener> = Vec::new();
@@ -44,7 +45,7 @@ pub(super) fn listeners(root: &Checked, diagnostics: &mut Diagnostics) -> Vec<Sm
             }
             Some(known) => {
                 let twice = Diagnostic::error(&at, format!("{} is given twice", listener.address));
-                // Many a file repeats a line.
+                // An exact duplicate is common in existing files, so it is only a warning.
                 let is_same = *known == listener;
                 diagnostics.push(if is_same { twice.into_warning() } else { twice });
             }
@@ -52,7 +53,7 @@ pub(super) fn listeners(root: &Checked, diagnostics: &mut Diagnostics) -> Vec<Sm
     }
     if root.broken.contains("smtp-listener") || listeners_given(root) {
         for old in [OLD_ADDRESS, OLD_PORT].into_iter().filter_map(|old| global.all(old).last()) {
-            let message = format!("{} has no effect beside smtp-listener", old.row.name);
+            let message = format!("{} has no effect when smtp-listener is used", old.row.name);
             diagnostics.warning(&old.keyword, message);
         }
     } else {
@@ -61,7 +62,8 @@ pub(super) fn listeners(root: &Checked, diagnostics: &mut Diagnostics) -> Vec<Sm
     kept
 }
 
-/// Where to listen without any listener. Nothing beyond this machine is opened unasked.
+/// The listen address when no `smtp-listener` is configured. It is loopback unless `smtp-ip` says
+/// otherwise.
 fn unlisted(global: &Settings, diagnostics: &mut Diagnostics) -> SocketAddr {
     let top = View::new(Scope::Global, vec![global]);
     let port = u16::try_from(top.number(OLD_PORT)).unwrap_or_default();
@@ -70,7 +72,7 @@ fn unlisted(global: &Settings, diagnostics: &mut Diagnostics) -> SocketAddr {
     }
     let address = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port);
     let message = format!("no smtp-listener: mail is accepted on {address} only");
-    let help = format!("smtp-listener 0/0:{port} listens everywhere");
+    let help = format!("smtp-listener 0/0:{port} listens on all addresses");
     diagnostics.push(Diagnostic::general(message).with_help(help));
     address
 }
@@ -96,15 +98,15 @@ fn given(root: &Checked, global: &Settings, diagnostics: &mut Diagnostics) -> Ve
     listeners
 }
 
-/// What listeners lack for the TLS that is wanted of them, where it is wanted. To be asked of a whole
-/// configuration: what one node's own file lacks, the cluster's may have.
+/// Reports listeners whose TLS settings are incomplete. Call this only on a complete configuration,
+/// because the shared configuration may supply what a node's own file lacks.
 pub(crate) fn tls_faults(root: &Checked) -> Vec<Diagnostic> {
     let global = Settings::new(root.settings.iter().cloned());
-    // What is wrong with them otherwise has been said.
+    // Other errors in the listeners have already been reported.
     let given = given(root, &global, &mut Diagnostics::default());
     let unable = given.iter().filter(|g| g.listener.immediate_tls && g.listener.tls.is_none());
     let without = |given: &Given| {
-        let error = Diagnostic::error(&given.at, "TLS at once needs a certificate");
+        let error = Diagnostic::error(&given.at, "immediate TLS needs a certificate");
         error.with_help("add smtp-server-tls-certificate FILE")
     };
     let mut faults: Vec<_> = unable.map(without).collect();
@@ -112,7 +114,7 @@ pub(crate) fn tls_faults(root: &Checked) -> Vec<Diagnostic> {
     if all.is_empty() {
         all.push(Settings::default());
     }
-    // What the top level says it says of many listeners.
+    // A top-level directive applies to many listeners, so report each position only once.
     let mut told = BTreeSet::new();
     let of_all = all.iter().flat_map(|own| faults_of(own, &global));
     faults.extend(of_all.filter(|fault| told.insert(fault.position.clone())));
@@ -127,7 +129,7 @@ fn faults_of(own: &Settings, global: &Settings) -> Vec<Diagnostic> {
     let unmet = demands.into_iter().filter(|(_, is_made)| *is_made && tls.ca_file.is_none());
     for setting in unmet.filter_map(|(names, _)| deciding(names)) {
         let name = setting.row.name;
-        let message = format!("{name} needs authorities to verify client certificates by");
+        let message = format!("{name} needs CA certificates to verify client certificates against");
         let add = AUTHORITIES[usize::from(name.starts_with("smtp-server-"))];
         let fault = Diagnostic::error(&setting.keyword, message);
         faults.push(fault.with_help(format!("add {add} FILE")));
@@ -135,23 +137,24 @@ fn faults_of(own: &Settings, global: &Settings) -> Vec<Diagnostic> {
     if !tls.versions.v1_2 && !tls.versions.v1_3 {
         let switches = [VERSION_1_2, VERSION_1_3].into_iter().filter_map(deciding);
         if let Some(last) = switches.max_by_key(|setting| setting.keyword.position()) {
-            let message = "no version of TLS is left: TLS 1.2 and TLS 1.3 are both switched off";
+            let message = "no TLS version is enabled: TLS 1.2 and TLS 1.3 are both turned off";
             faults.push(Diagnostic::error(&last.keyword, message));
         }
     }
     faults
 }
 
-/// A listener for proxies needs some, and not everybody is one.
+/// Checks that a PROXY protocol listener trusts at least one network, and warns if it trusts all
+/// addresses.
 fn proxies(listener: &SmtpListener, at: &Text, diagnostics: &mut Diagnostics) {
     let Some(TrustedProxies(networks)) = &listener.proxies else { return };
     if networks.is_empty() {
-        let error = Diagnostic::error(at, "proxy-protocol trusts nobody: no client could connect");
+        let error = Diagnostic::error(at, "proxy-protocol has no trusted source: no client could connect");
         diagnostics.push(error.with_help("add proxy-trusted-source NETWORK"));
     }
     if networks.iter().any(|network| network.prefix_len() == 0) {
-        let message = "every client is trusted to name any address as its own";
-        let help = "name the networks of the proxies as proxy-trusted-source";
+        let message = "every client is trusted as a proxy and can claim any address";
+        let help = "set proxy-trusted-source to the networks of the proxies";
         diagnostics.push(Diagnostic::warning(at, message).with_help(help));
     }
 }
@@ -203,7 +206,7 @@ fn with_section(address: SocketAddr, own: &Settings, global: &Settings) -> SmtpL
     }
 }
 
-/// The proxies that a section trusts, else those of the top level.
+/// The trusted proxy networks of a listener section, or the top-level ones if it has none.
 fn trusted(own: &Settings, global: &Settings) -> TrustedProxies {
     let view = View::new(Scope::SmtpListener, vec![own, global]);
     let network = |setting: &Setting| match setting.value(0) {
@@ -213,14 +216,15 @@ fn trusted(own: &Settings, global: &Settings) -> TrustedProxies {
     TrustedProxies(view.all("proxy-trusted-source").iter().filter_map(network).collect())
 }
 
-/// The TLS of listeners without a section of their own; none if there is no such listener, for then
-/// nobody looks at its files.
+/// The default TLS settings, which listeners without their own section use. Returns `None` if no
+/// listener uses them, because their files are then never loaded.
 pub(super) fn usual_tls(listeners: &[SmtpListener], global: &Settings) -> Option<ServerTls> {
     let usual = server_tls(&Settings::default(), global)?;
     listeners.iter().any(|listener| listener.tls.as_ref() == Some(&usual)).then_some(usual)
 }
 
-/// TLS of a listener: what its section sets, else what the top level sets, else defaults.
+/// The TLS settings of a listener. Its section takes precedence over the top level, and the top
+/// level over the defaults.
 fn server_tls(own: &Settings, global: &Settings) -> Option<ServerTls> {
     let section = View::new(Scope::SmtpListener, vec![own]);
     let top = View::new(Scope::Global, vec![global]);
@@ -261,13 +265,13 @@ fn server_tls(own: &Settings, global: &Settings) -> Option<ServerTls> {
     })
 }
 
-/// `FILE [PASSWORD]`; none for `""`.
+/// Reads `FILE [PASSWORD]`. Returns `None` for `""`.
 pub(super) fn certificate(setting: &Setting) -> Option<CertificateFile> {
     let path = setting.text(0)?.into();
     Some(CertificateFile { path, password: setting.text(1).map(str::to_owned) })
 }
 
-/// Key exchange groups, those of the default if none are configured.
+/// The configured key exchange groups, or the default ones if none are configured.
 pub(super) fn groups(view: &View<'_>, name: &'static str) -> Vec<KeyGroup> {
     match view.value(name) {
         Some(Value::Groups(groups)) => groups.clone(),
@@ -275,7 +279,7 @@ pub(super) fn groups(view: &View<'_>, name: &'static str) -> Vec<KeyGroup> {
     }
 }
 
-/// TLS 1.3 suites if they were configured; none means all.
+/// The configured TLS 1.3 cipher suites. `None` means all suites.
 pub(super) fn suites(view: &View<'_>, name: &'static str) -> Option<String> {
     view.last(name).and_then(|setting| setting.text(0)).map(str::to_owned)
 }

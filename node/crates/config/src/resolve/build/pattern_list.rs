@@ -1,4 +1,5 @@
-//! `<pattern-list>`: from lines such as `mail-from /^news@/ virtual-mta=news` to lists that choose.
+//! Compiles `<pattern-list>` lines such as `mail-from /^news@/ virtual-mta=news` into lists that
+//! select a virtual MTA.
 
 use std::collections::HashMap;
 
@@ -6,24 +7,23 @@ use super::{Checked, Diagnostic, Diagnostics, Scope, Setting, Text, sections};
 use crate::model::pattern_list::{Line, Outcome, PatternLists, Subject, circle};
 use crate::syntax::value::parse_integer;
 
-/// A part of what stands behind a pattern.
+/// One of the comma-separated actions that follow a pattern.
 #[derive(Debug)]
 pub(crate) enum Order {
-    /// `virtual-mta=NAME`: the name.
+    /// `virtual-mta=NAME`; holds the name.
     Vmta(Text),
-    /// `call-to:NAME`: the name.
+    /// `call-to:NAME`; holds the name.
     List(Text),
-    /// `<pattern-list>`: the lines up to its closing tag.
+    /// A nested `<pattern-list>`, which extends to its closing tag.
     Below(Text),
-    /// `recipient-priority=N`: all of it.
+    /// `recipient-priority=N`; holds the whole action text.
     Priority(Text),
 }
 
-const NO_PRIORITY: &str = "mail of a queue goes out as it becomes due, and queue-priority says \
-     which queue comes first";
+const NO_PRIORITY: &str = "mail in a queue is sent as it becomes due; use queue-priority to order queues";
 const ORDERS: &str = "virtual-mta=NAME, call-to:PATTERN-LIST, recipient-priority=N";
 
-/// What a line of a list says about messages that fit.
+/// Parses the actions that a pattern list line applies to matching messages.
 pub(crate) fn orders(setting: &Setting) -> Result<Vec<Order>, Diagnostic> {
     let Some(text) = setting.texts.last() else { return Ok(Vec::new()) };
     text.split(',').iter().map(order).collect()
@@ -51,7 +51,7 @@ fn order(text: &Text) -> Result<Order, Diagnostic> {
     }
 }
 
-/// All lists. Those of the same name are one.
+/// Builds all pattern lists. Lists with the same name are merged.
 pub(super) fn pattern_lists(root: &Checked, diagnostics: &mut Diagnostics) -> PatternLists {
     let mut names: HashMap<String, usize> = HashMap::new();
     for section in sections(root, Scope::PatternList) {
@@ -68,30 +68,30 @@ pub(super) fn pattern_lists(root: &Checked, diagnostics: &mut Diagnostics) -> Pa
         reader.section(section, reader.names[&section.name]);
     }
     if let Some(call) = circle(&reader.calls) {
-        let message = format!("<pattern-list {}> leads back to itself", call.as_str());
+        let message = format!("<pattern-list {}> calls itself, directly or indirectly", call.as_str());
         reader.diagnostics.error(call, message);
     }
     PatternLists::new(&reader.lists, reader.names)
 }
 
 struct Reader<'a> {
-    /// The lists with a name come first.
+    /// The lines of each list. Named lists come before nested ones.
     lists: Vec<Vec<Line>>,
-    /// The lists that each one names, and where.
+    /// For each list, the lists that it calls and the position of each call.
     calls: Vec<Vec<(usize, Text)>>,
     names: HashMap<String, usize>,
     diagnostics: &'a mut Diagnostics,
 }
 
 impl Reader<'_> {
-    /// The number of a list; its name may have any case.
+    /// Looks up the index of a list by name, ignoring case if there is no exact match.
     fn list(&self, name: &str) -> Option<usize> {
         let alike = || self.names.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
         self.names.get(name).or_else(|| alike().map(|(_, list)| list)).copied()
     }
 
     fn section(&mut self, section: &Checked, number: usize) {
-        // Lists without a name stand in the order of the lines that open them.
+        // Nested lists are in the same order as the lines that open them.
         let mut below = section.sections.iter();
         for setting in &section.settings {
             let Some(orders) = self.diagnostics.keep(orders(setting)) else { continue };
@@ -116,7 +116,7 @@ impl Reader<'_> {
                         self.calls[number].push((list, name.clone()));
                         (name, Outcome::List(list))
                     }
-                    // That it does not exist is said elsewhere.
+                    // The missing list is reported by the reference check.
                     None => continue,
                 },
                 Order::Below(tag) => {
@@ -137,7 +137,7 @@ impl Reader<'_> {
                 }
             };
             if outcome != Outcome::Nothing {
-                self.diagnostics.error(&at, "a line chooses one virtual MTA, or one list");
+                self.diagnostics.error(&at, "a line may select only one virtual MTA or one list");
             }
             outcome = new;
         }
@@ -152,9 +152,9 @@ impl Reader<'_> {
             "header" => {
                 let pattern = text(1);
                 if starts_with_a_word(&pattern) {
-                    let message = "a header begins with the blank behind its colon";
+                    let message = "a header value begins with the space after its colon";
                     let warning = Diagnostic::warning(setting.at(1), message);
-                    let help = format!("/^\\s*{}/ passes over it", &pattern[1..]);
+                    let help = format!("/^\\s*{}/ skips that space", &pattern[1..]);
                     self.diagnostics.push(warning.with_help(help));
                 }
                 (Subject::Header(text(0).trim_end_matches(':').to_lowercase()), pattern)
@@ -165,7 +165,8 @@ impl Reader<'_> {
     }
 }
 
-/// Such a pattern finds nothing in a header as programs write them.
+/// Whether the pattern is anchored at a letter or digit. It then cannot match a normally formatted
+/// header, whose value begins with a space.
 fn starts_with_a_word(pattern: &str) -> bool {
     pattern.strip_prefix('^').is_some_and(|rest| rest.starts_with(char::is_alphanumeric))
 }

@@ -1,4 +1,4 @@
-//! `privacy-policy`: what stands for the local part of recipients in accounting files.
+//! `privacy-policy`: redaction or hashing of recipients' local parts in accounting files.
 
 use data_encoding::HEXLOWER_PERMISSIVE;
 
@@ -7,13 +7,13 @@ use crate::settings::Privacy;
 use crate::syntax::lexer;
 use crate::syntax::position::Text;
 
-/// What takes the place of a local part when no other text is given.
+/// The default replacement for a redacted local part.
 const REDACTED: &str = "...";
 
-/// Reads the policy of a file. None where nothing is hidden.
+/// Reads the policy of an accounting file. Returns `None` if addresses are written unchanged.
 pub(super) fn privacy(own: &View<'_>, diagnostics: &mut Diagnostics) -> Option<Privacy> {
     let setting = own.last("privacy-policy")?;
-    // Messages must not repeat a key.
+    // Error messages must not reveal the key.
     let wrong = |message: String| Diagnostic::error(&setting.keyword, message);
     diagnostics.keep(parse(setting.text(0)?).map_err(wrong)).flatten()
 }
@@ -23,7 +23,7 @@ fn parse(policy: &str) -> Result<Option<Privacy>, String> {
     let method = words.next().unwrap_or_default().to_ascii_lowercase();
     let argument = words.next();
     if words.next().is_some() {
-        return Err("a text or a key with blanks stands in quotes".to_owned());
+        return Err("a text or key that contains spaces must be in quotes".to_owned());
     }
     let key = || argument.clone().ok_or_else(|| format!("{method} needs a key"));
     let privacy = match method.as_str() {
@@ -43,7 +43,7 @@ fn parse(policy: &str) -> Result<Option<Privacy>, String> {
     };
     match &privacy {
         Privacy::Redacted(text) if text.contains(['@', '\r', '\n']) => {
-            Err("the text stands for a local part, and cannot have an @".to_owned())
+            Err("the text replaces a local part and cannot contain an @".to_owned())
         }
         Privacy::HmacSha256(key) if key.is_empty() => Err("the key is empty".to_owned()),
         Privacy::Redacted(_) | Privacy::HmacSha256(_) | Privacy::SipHash(_) => Ok(Some(privacy)),
@@ -60,7 +60,7 @@ fn words(text: &str) -> Result<Vec<String>, String> {
     Ok(words)
 }
 
-/// Behind a shorter key stand zeros.
+/// Converts a key to the 16 bytes that SipHash needs, padding a shorter one with zeros.
 fn sip_key(key: &[u8]) -> Result<[u8; 16], String> {
     if key.is_empty() {
         return Err("the key is empty".to_owned());
@@ -68,7 +68,7 @@ fn sip_key(key: &[u8]) -> Result<[u8; 16], String> {
     let mut whole = [0; 16];
     let Some(start) = whole.get_mut(..key.len()) else {
         return Err(format!(
-            "SipHash has keys of 16 bytes at most, and this one has {}",
+            "a SipHash key may have 16 bytes at most, but this one has {}",
             key.len()
         ));
     };
@@ -78,7 +78,7 @@ fn sip_key(key: &[u8]) -> Result<[u8; 16], String> {
 
 fn hexadecimal(text: &str) -> Result<Vec<u8>, String> {
     let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes());
-    bytes.map_err(|_| "the key is no even number of hexadecimal digits".to_owned())
+    bytes.map_err(|_| "the key must be an even number of hexadecimal digits".to_owned())
 }
 
 #[cfg(test)]
@@ -87,7 +87,7 @@ mod tests {
     use crate::Config;
 
     #[test]
-    fn policies_are_read_and_wrong_keys_refused() {
+    fn parses_policies_and_rejects_invalid_keys() {
         let key = *b"0123456789abcdef";
         let sip = "siphash-hexkey 30313233343536373839616263646566";
         let hmac = "HMAC-SHA256-hexkey 30313233343536373839616263646566";
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn no_message_repeats_a_key() {
+    fn errors_and_debug_output_do_not_reveal_the_key() {
         let section =
             |policy| format!("<acct-file a.csv>\nprivacy-policy {policy}\n</acct-file>\n");
         let errors = Config::from_text(&section("siphash hunter2-is-too-long")).unwrap_err();

@@ -1,4 +1,4 @@
-//! `<bounce-processor>` and `<feedback-loop-processor>`, and `<address-list>`.
+//! Builds the settings of `<bounce-processor>`, `<feedback-loop-processor>` and `<address-list>`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ use crate::syntax::macros::Macros;
 use crate::syntax::network::DomainPattern;
 use crate::syntax::value;
 
-/// Octets of an address (RFC 5321 4.5.3.1.3), without the brackets and quotes that it may be sent with.
+/// The maximum length of an address in octets (RFC 5321 4.5.3.1.3), excluding the angle brackets
+/// and quotes that it may be sent with.
 const ADDRESS_BYTES: usize = 252;
 
 /// All processors, in file order.
@@ -38,8 +39,8 @@ pub(super) fn processors(
     let astray =
         |section: &&Checked| section.scope == Scope::AddressList && section.name.is_empty();
     for list in root.sections.iter().filter(astray) {
-        let message = "nothing uses an <address-list> without a name that stands here";
-        let help = "put it into the processor whose mail it is about";
+        let message = "an unnamed <address-list> at the top level is never used";
+        let help = "move it into the processor that it is meant for";
         diagnostics.push(Diagnostic::warning(&list.argument, message).with_help(help));
     }
     Processors(all)
@@ -57,7 +58,7 @@ fn processor(
     let is_told = own.last("deliver-unmatched-email").is_some();
     let addresses = addresses(section, macros, diagnostics);
     if addresses.is_empty() {
-        let message = format!("<{}> reads nothing: it has no addresses", section.scope.tag());
+        let message = format!("<{}> processes no mail: it has no addresses", section.scope.tag());
         let help = "add an <address-list> with a domain or an address";
         diagnostics.push(Diagnostic::warning(&section.argument, message).with_help(help));
     }
@@ -82,21 +83,21 @@ fn processor(
     }
 }
 
-/// The expression in a file, which is all that the file holds.
+/// Compiles the regular expression in a `body-pattern-file`. The whole file is one expression.
 fn pattern(
     reads: Reads,
     setting: &Setting,
     diagnostics: &mut Diagnostics,
 ) -> Option<ReportPattern> {
     let file = setting.text(0)?.to_owned();
-    // A file that could not be read has been complained of.
+    // An unreadable file has already been reported.
     let first = setting.lines.first()?;
     let lines: Vec<&str> = setting.lines.iter().map(Text::as_str).collect();
     let regex = value::compile(lines.join("\n").trim_end());
     let regex = diagnostics.keep(regex.map_err(|message| Diagnostic::error(first, message)))?;
     let names = report::names(reads.about());
     if !regex.capture_names().flatten().any(|name| names.contains(&name)) {
-        let message = format!("{file} finds nothing that a row could show");
+        let message = format!("{file} captures no field of an accounting record");
         let help = format!("name a group (?<{}>...), or one of {}", names[0], names.join(", "));
         diagnostics.push(Diagnostic::warning(setting.at(0), message).with_help(help));
         return None;
@@ -104,14 +105,14 @@ fn pattern(
     Some(ReportPattern { file, regex })
 }
 
-/// All lists of a section are one.
+/// The union of all `<address-list>` sections in a processor.
 fn addresses(section: &Checked, macros: &Macros, diagnostics: &mut Diagnostics) -> Addresses {
     let lists = section.sections.iter().filter(|inner| inner.scope == Scope::AddressList);
     let lists = Settings::new(lists.flat_map(|list| list.settings.iter().cloned()));
     address_list(&lists, macros, diagnostics)
 }
 
-/// The lists that have a name, for suppression. Those of the same name are one.
+/// The named address lists, which are used for suppression. Lists with the same name are merged.
 pub(super) fn named_lists(
     root: &Checked,
     macros: &Macros,
@@ -141,7 +142,7 @@ fn address_list(lists: &Settings, macros: &Macros, diagnostics: &mut Diagnostics
     set
 }
 
-/// An address or a local part.
+/// Adds a complete address or a bare local part to the set.
 fn add_name(set: &mut Addresses, text: &str, at: &Text, diagnostics: &mut Diagnostics) {
     let name = unquoted(text);
     let is_whole = name.contains('@');
@@ -161,14 +162,14 @@ fn forwards(settings: &Settings, name: &str, diagnostics: &mut Diagnostics) -> V
         if is_complete(text) {
             forwards.push(text.to_owned());
         } else {
-            let message = format!("`{text}` is no complete address: USER@DOMAIN is expected");
+            let message = format!("`{text}` is not a complete address: USER@DOMAIN is expected");
             diagnostics.error(setting.at(0), message);
         }
     }
     forwards
 }
 
-/// Local part and domain, in the form that needs neither quotes nor brackets.
+/// Whether the address has both a local part and a domain, and needs neither quotes nor brackets.
 pub(crate) fn is_complete(address: &str) -> bool {
     let label = |text: &str| !text.starts_with(['-', '{', '[']) && !text.ends_with(['-', '}']);
     address.len() <= ADDRESS_BYTES
@@ -178,8 +179,9 @@ pub(crate) fn is_complete(address: &str) -> bool {
             .is_some_and(|(local, domain)| needs_no_quotes(local) && domain.split('.').all(label))
 }
 
-/// For which recipients strangers may leave mail here because it is read. An expression says nothing
-/// about domains, and `*` is everybody's: with them this would be an open relay.
+/// Adds the processors' addresses to the recipients for which any client may send mail. Regular
+/// expressions (which need not restrict the domain) and `*` are left out, because they would make
+/// the node an open relay.
 pub(super) fn open_to_all(processors: &Processors, relay: &mut Addresses) {
     for list in processors.0.iter().map(|processor| &processor.addresses) {
         let named = list.domains.iter().filter(|pattern| match pattern {
@@ -191,7 +193,7 @@ pub(super) fn open_to_all(processors: &Processors, relay: &mut Addresses) {
     }
 }
 
-/// Settings of the queues that have names which say what becomes of their mail.
+/// The settings of pseudo-queues.
 pub(super) fn aside() -> Arc<DomainSettings> {
     Arc::new(DomainSettings {
         delivery_type: DeliveryType::Aside,
@@ -199,8 +201,8 @@ pub(super) fn aside() -> Arc<DomainSettings> {
     })
 }
 
-/// Settings of the queues in which mail ends that was read: it has its rows already. Of what
-/// `<domain>` sections say of them, `log-messages` counts.
+/// The settings of the queues that discard mail after a processor has consumed it. Its accounting
+/// records have already been written. Of the `<domain>` settings, only `log-messages` applies.
 pub(super) fn read_here(domains: &Levels, reads: Reads) -> Arc<DomainSettings> {
     let configured = domains.view(reads.queue_domain(), DEFAULT_VMTA);
     Arc::new(DomainSettings {

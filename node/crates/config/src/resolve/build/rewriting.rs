@@ -1,4 +1,4 @@
-//! `<rewrite-list>`.
+//! Builds the `<rewrite-list>` sections.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{Checked, Diagnostic, Diagnostics, Macros, Scope, Setting, merged};
 use crate::model::rewriting::{RewriteList, Rule};
 
-/// All lists by name. Those of the same name are one.
+/// All rewrite lists by name. Lists with the same name are merged.
 pub(super) fn rewrite_lists(
     root: &Checked,
     macros: &Macros,
@@ -27,7 +27,7 @@ pub(super) fn rewrite_lists(
     lists
 }
 
-/// `FROM TO`.
+/// Parses the `FROM TO` arguments of a `mail-from` rule.
 fn rule(setting: &Setting) -> Result<Rule, Diagnostic> {
     let side = |index| setting.text(index).unwrap_or_default();
     Rule::parse(side(0), side(1))

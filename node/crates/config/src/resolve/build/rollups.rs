@@ -1,9 +1,9 @@
-//! `<mx-rollup-list>`.
+//! Builds the MX rollup rules from `<mx-rollup-list>` sections.
 
 use super::{Checked, Diagnostic, Diagnostics, Macros, Scope, Setting, sections};
 use crate::model::rollups::{ENDING, Line, Rollups, is_rollup};
 
-/// All lists as one.
+/// Merges all `<mx-rollup-list>` sections into one set of rules.
 pub(super) fn rollups(root: &Checked, macros: &Macros, diagnostics: &mut Diagnostics) -> Rollups {
     let settings = sections(root, Scope::MxRollupList).flat_map(|section| &section.settings);
     let lines = settings.filter(|setting| setting.row.name == "mx");
@@ -13,7 +13,7 @@ pub(super) fn rollups(root: &Checked, macros: &Macros, diagnostics: &mut Diagnos
 fn line(setting: &Setting, macros: &Macros) -> Result<Line, Diagnostic> {
     let name = setting.text(1).unwrap_or_default().to_owned();
     if !is_rollup(&name) {
-        let message = format!("`{name}`: the name of a rollup ends in {ENDING}");
+        let message = format!("`{name}`: the name of a rollup must end in {ENDING}");
         let help = format!("write {name}{ENDING}, also in its <domain> section");
         return Err(Diagnostic::error(setting.at(1), message).with_help(help));
     }

@@ -1,4 +1,4 @@
-//! Settings of the server as a whole.
+//! Builds the server-wide settings.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -14,7 +14,8 @@ use crate::syntax::value::Value;
 const DNS_PORT: u16 = 53;
 const HEALTH_PORT: u16 = 8080;
 
-/// Reads the top level. `host_name` is the system's, for want of a configured one.
+/// Reads the top-level directives. `host_name` is the system's host name, used if none is
+/// configured.
 pub(super) fn server(
     global: &Settings,
     root: &Checked,
@@ -29,15 +30,15 @@ pub(super) fn server(
     }
     let spools = merged(root, Scope::Spool);
     for (section, _) in spools.iter().skip(1) {
-        let message = "this spool is not used: there is one store, in the first directory named";
+        let message = "this spool is not used: there is only one store, in the first spool directory";
         diagnostics.push(Diagnostic::warning(&section.argument, message));
     }
     if let (Some((section, _)), Some(line)) = (spools.first(), top.last("spool"))
         && line.text(0) != Some(section.name.as_str())
     {
-        let message = format!("this spool is not used: <spool {}> comes first", section.name);
+        let message = format!("this spool is not used: <spool {}> takes precedence", section.name);
         let warning = Diagnostic::warning(line.at(0), message);
-        diagnostics.push(warning.with_help("name the directory there"));
+        diagnostics.push(warning.with_help("set the directory in that section"));
     }
     let spool = match spools.first() {
         Some((section, _)) => Some(section.name.as_str().into()),
@@ -100,7 +101,7 @@ pub(super) fn server(
     }
 }
 
-/// `alias`. A first address without a domain is meant at all names of this host.
+/// Reads the `alias` directives. An alias without a domain applies to every name of this host.
 fn aliases(
     global: &Settings,
     local_names: &[String],
@@ -120,7 +121,7 @@ fn aliases(
         let places = std::iter::once(setting.at(0).clone()).chain(setting.at(1).split(','));
         let wrong = std::iter::once(&from[0]).chain(to).zip(places).find(|it| !is_complete(it.0));
         if let Some((text, place)) = wrong {
-            let message = format!("`{text}` is no complete address: USER@DOMAIN is expected");
+            let message = format!("`{text}` is not a complete address: USER@DOMAIN is expected");
             diagnostics.error(&place, message);
             continue;
         }
@@ -131,14 +132,15 @@ fn aliases(
     aliases
 }
 
-/// An address in lower case as recipients are looked for: its domain has the form of the DNS.
+/// Converts a lower-case address to the key under which recipients are looked up, with its domain
+/// in ASCII (Punycode).
 fn looked_up(address: &str) -> String {
     let (local, domain) = address.rsplit_once('@').unwrap_or((address, ""));
     let domain = domain_to_ascii(domain).unwrap_or_else(|| domain.to_owned());
     format!("{local}@{domain}")
 }
 
-/// `spool-max-recipients`: none for `auto` and 0.
+/// Reads `spool-max-recipients`. Returns `None` for `auto` and 0.
 fn max_recipients(top: &View<'_>, diagnostics: &mut Diagnostics) -> Option<u64> {
     let setting = top.last("spool-max-recipients")?;
     let text = setting.text(0).filter(|text| !text.eq_ignore_ascii_case("auto"))?;
@@ -169,7 +171,7 @@ fn tls_reporting(top: &View<'_>, host_name: &str) -> TlsReporting {
     }
 }
 
-/// `spool-min-free-space` counts MB.
+/// Reads the legacy `spool-min-free-space`, which is in MB, as bytes.
 fn old_min_free(top: &View<'_>) -> Option<u64> {
     top.limit("spool-min-free-space").map(|mb| u64::from(mb) << 20)
 }

@@ -1,4 +1,5 @@
-//! `dkim-…` and `second-dkim-…`: a signature of outgoing mail.
+//! Builds the DKIM signing settings for outgoing mail from the `dkim-…` and `second-dkim-…`
+//! directives.
 
 use convoy_mailauth::dkim::Canon;
 
@@ -33,10 +34,10 @@ pub(super) fn signature(view: &View<'_>, prefix: &str) -> SignatureSettings {
     }
 }
 
-/// `sender-or-from`, `strict-from`, `local@domain`, `@domain` or `domain`.
+/// Parses a DKIM identity: `sender-or-from`, `strict-from`, `local@domain`, `@domain` or `domain`.
 ///
 /// # Errors
-/// What is wrong, for the operator.
+/// Returns a message for the operator if the text has none of these forms.
 pub(crate) fn identity(text: &str) -> Result<Identity, String> {
     if text.eq_ignore_ascii_case("sender-or-from") {
         return Ok(Identity::Author);

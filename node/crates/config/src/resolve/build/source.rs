@@ -1,11 +1,11 @@
-//! `<source>` settings of one client, and `<source-group>`.
+//! Builds the effective `<source>` settings of one client, and the `<source-group>` sections.
 
 use std::collections::HashMap;
 
 use super::{Checked, Scope, Settings, View, merged, view};
 use crate::settings::{AddDate, DnsCheck, DsnReturn, InboundChecks, SourceGroup, SourceSettings};
 
-/// All groups by name. Those of the same name are one.
+/// All source groups by name. Groups with the same name are merged.
 pub(super) fn source_groups(root: &Checked) -> HashMap<String, SourceGroup> {
     let group = |(section, settings): (&Checked, Settings)| {
         let own = view(Scope::SourceGroup, &settings);
@@ -18,7 +18,7 @@ pub(super) fn source_groups(root: &Checked) -> HashMap<String, SourceGroup> {
     merged(root, Scope::SourceGroup).into_iter().map(group).collect()
 }
 
-/// Reads everything that ingress asks for out of the layers of one client.
+/// Resolves all ingress settings of one client from its layers of `<source>` sections.
 pub(crate) fn source_settings(name: String, view: &View<'_>) -> SourceSettings {
     SourceSettings {
         name,

@@ -1,4 +1,4 @@
-//! `<smtp-user>`.
+//! Builds the `<smtp-user>` sections.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use super::{Checked, Diagnostic, Diagnostics, Scope, merged, view};
 use crate::settings::{SmtpUser, UserMethod};
 
-/// All users. One who could never log in is an error.
+/// All users by name. A user that could never authenticate is reported as an error.
 pub(super) fn users(root: &Checked, diagnostics: &mut Diagnostics) -> HashMap<String, SmtpUser> {
     let mut users = HashMap::new();
     for (section, settings) in merged(root, Scope::SmtpUser) {
@@ -19,7 +19,7 @@ pub(super) fn users(root: &Checked, diagnostics: &mut Diagnostics) -> HashMap<St
                 Some(path) => Ok(UserMethod::Certificate(PathBuf::from(path))),
                 None => wrong("authentication-method certificate needs tls-certificate FILE"),
             },
-            "system" => wrong("authentication by accounts of the system is not available"),
+            "system" => wrong("authentication against system accounts is not supported"),
             _ => match user.text("password") {
                 Some(password) => Ok(UserMethod::Password(password)),
                 None => wrong("this user has no password"),

@@ -1,4 +1,4 @@
-//! `<virtual-mta>` and `<virtual-mta-pool>`.
+//! Builds the `<virtual-mta>` and `<virtual-mta-pool>` sections.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -11,10 +11,10 @@ use super::{Checked, Diagnostic, Diagnostics, Scope, Setting, Settings, merged, 
 use crate::settings::{SourceHost, VirtualMta, VirtualMtaPool};
 use crate::syntax::value::Value;
 
-/// A network of source addresses may hold at most this many.
+/// The maximum number of source addresses that one network may expand to.
 const MAX_SOURCE_HOSTS: usize = 1_024;
 
-/// All virtual MTAs. One without addresses of its own has those of the top level.
+/// All virtual MTAs by name. One without its own source addresses inherits those of the top level.
 pub(super) fn virtual_mtas(
     root: &Checked,
     top: &Ways,
@@ -53,8 +53,8 @@ pub(super) fn virtual_mtas(
     vmtas
 }
 
-/// Gives members what their pool has where they have none of their own: limits, the rewrite-list,
-/// virtual MTAs to warm up.
+/// Lets pool members inherit the pool's limits, `rewrite-list` and cold virtual MTAs, unless they
+/// set their own.
 fn inherit(root: &Checked, vmtas: &mut HashMap<String, VirtualMta>) {
     for (_, settings) in merged(root, Scope::VirtualMtaPool) {
         let of_pool = view(Scope::VirtualMtaPool, &settings);
@@ -68,7 +68,8 @@ fn inherit(root: &Checked, vmtas: &mut HashMap<String, VirtualMta>) {
                 vmta.max_smtp_msg_rate = vmta.max_smtp_msg_rate.or(rate);
                 vmta.max_smtp_data_volume_rate = vmta.max_smtp_data_volume_rate.or(volume);
                 vmta.rewrite_list = vmta.rewrite_list.take().or_else(|| rewriting.clone());
-                // A cold one may be a member of the pool that warms it up.
+                // A cold virtual MTA may be a member of the pool that warms it up, and must not
+                // warm itself up.
                 if vmta.cold.is_empty() && !cold.contains(&member) {
                     vmta.cold.clone_from(&cold);
                 }
@@ -87,13 +88,13 @@ pub(super) fn pools(root: &Checked) -> HashMap<String, VirtualMtaPool> {
     pools.collect()
 }
 
-/// The members that one section of a pool names.
+/// The `virtual-mta` lines of one pool section.
 pub(super) fn members(section: &Checked) -> impl Iterator<Item = &Setting> {
     section.settings.iter().filter(|setting| setting.row.name == "virtual-mta")
 }
 
-/// `smtp-source-host ADDRESS-OR-NETWORK [HOST-NAME]`, or another directive with these values: every
-/// address of a network is used.
+/// Reads `smtp-source-host ADDRESS-OR-NETWORK [HOST-NAME]`, or another directive with the same
+/// arguments. A network expands to all of its addresses.
 pub(super) fn source_hosts(
     settings: &Settings,
     name: &str,
@@ -109,7 +110,7 @@ pub(super) fn source_hosts(
     hosts
 }
 
-/// The source addresses that the first value names.
+/// Expands the first argument, an address or a network, into source addresses.
 pub(super) fn addresses(setting: &Setting) -> Result<Vec<IpAddr>, Diagnostic> {
     let addresses: Vec<_> = match setting.value(0) {
         Some(Value::Network(net)) => net.hosts().take(MAX_SOURCE_HOSTS + 1).collect(),
@@ -117,8 +118,8 @@ pub(super) fn addresses(setting: &Setting) -> Result<Vec<IpAddr>, Diagnostic> {
         _ => Vec::new(),
     };
     if addresses.len() > MAX_SOURCE_HOSTS {
-        let message = format!("a network of more than {MAX_SOURCE_HOSTS} source addresses");
-        let help = "name the addresses that machines have, or smaller networks around them";
+        let message = format!("the network has more than {MAX_SOURCE_HOSTS} source addresses");
+        let help = "list the addresses that your hosts have, or smaller networks that contain them";
         return Err(Diagnostic::error(setting.at(0), message).with_help(help));
     }
     Ok(addresses)

@@ -1,4 +1,4 @@
-//! `http-…`: the web monitor.
+//! Builds the web monitor's settings from the `http-…` directives.
 
 use convoy_base::id::Role;
 
@@ -8,7 +8,8 @@ use crate::model::monitor::{RowOrder, WebAccess, WebMonitor};
 use crate::settings::{ServerTls, TlsVersions};
 use crate::syntax::value::Value;
 
-/// Reads the lines about the monitor; its certificates are known when the listeners are.
+/// Reads the web monitor's directives. Its TLS settings are filled in later, after the listeners
+/// have been built.
 pub(super) fn web_monitor(top: &View<'_>, diagnostics: &mut Diagnostics) -> WebMonitor {
     let line = |setting: &Setting| match setting.value(0)? {
         Value::Network(network) => Some((*network, role(setting.text(1)?))),
@@ -16,11 +17,11 @@ pub(super) fn web_monitor(top: &View<'_>, diagnostics: &mut Diagnostics) -> WebM
     };
     let keys = top.all("http-api-key").iter().filter_map(|setting| {
         let key = setting.text(0)?;
-        let wrong = "an API key has 32 to 128 letters, digits and underscores";
+        let wrong = "an API key must consist of 32 to 128 letters, digits and underscores";
         let error = || Diagnostic::error(setting.at(0), wrong);
         diagnostics.keep(is_key(key).then(|| key.to_owned()).ok_or_else(error))
     });
-    // The old lines say nothing of their order: who is kept out by one of them stays out.
+    // The legacy directives are unordered, so denials are placed before grants and always win.
     let old = |name: &str, role: Option<Role>| {
         top.all(name).iter().filter_map(move |setting| match setting.value(0)? {
             Value::Network(network) => Some((*network, role)),
@@ -56,7 +57,7 @@ pub(super) fn web_monitor(top: &View<'_>, diagnostics: &mut Diagnostics) -> WebM
     }
 }
 
-/// What a level of `http-access` allows.
+/// The role that an `http-access` level grants.
 fn role(level: &str) -> Option<Role> {
     match level {
         "monitor" | "monitor,deny-logs" => Some(Role::Monitor),
@@ -66,8 +67,8 @@ fn role(level: &str) -> Option<Role> {
     }
 }
 
-/// The certificates of SMTP listeners, under the versions and ciphers of the monitor, and the
-/// authorities of its own clients.
+/// The web monitor's TLS settings: the SMTP listeners' certificates, with the monitor's own TLS
+/// versions, ciphers and client CA file.
 pub(super) fn tls(usual: ServerTls, global: &Settings) -> ServerTls {
     let top = view(Scope::Global, global);
     ServerTls {

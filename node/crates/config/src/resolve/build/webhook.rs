@@ -1,4 +1,4 @@
-//! `http-webhook-…` of an `<acct-file>`.
+//! Builds the webhook settings of an `<acct-file>` from its `http-webhook-…` directives.
 
 use std::time::Duration;
 
@@ -7,14 +7,16 @@ use super::{Diagnostic, Diagnostics, Scope, View};
 use crate::settings::{AcctTarget, CertificateFile, ClientTls, Endpoint, Webhook};
 
 const PREFIX: &str = "http-webhook-";
-/// Shorter ones would make a post of each record.
+/// The lowest allowed `http-webhook-max-interval`. A shorter one would send a request for each
+/// record.
 const INTERVAL_MIN: Duration = Duration::from_secs(60);
-/// Bytes of a batch: what `max-size` may say, and what it is when it says nothing.
+/// The minimum, maximum and default of a webhook's `max-size`, the batch size in bytes.
 const BATCH_MIN: u64 = 50 << 10;
 const BATCH_MAX: u64 = 10 << 20;
 const BATCH_USUAL: u64 = 5 << 20;
 
-/// Where the records are posted, if they are. Without the URL the other directives mean nothing.
+/// The webhook that records are posted to, if any. Without `http-webhook-url` the other webhook
+/// directives have no effect.
 pub(super) fn webhook(
     own: &View<'_>,
     target: &AcctTarget,
@@ -25,19 +27,19 @@ pub(super) fn webhook(
         return None;
     };
     if matches!(target, AcctTarget::Pipe(_)) {
-        let message = "a webhook needs a file that holds its records, not a program";
+        let message = "a webhook needs a file to buffer its records, not a pipe to a program";
         diagnostics.error(setting.at(0), message);
     }
     if let Some(moved) = own.last("move-to") {
         let error = Diagnostic::error(moved.at(0), "the files of a webhook cannot be moved");
-        let help = "they are removed when they are posted; a second <acct-file> keeps the records";
+        let help = "they are deleted after they are posted; add a second <acct-file> to keep the records";
         diagnostics.push(error.with_help(help));
     }
     let max_interval = own.time("http-webhook-max-interval");
     if let Some(setting) = own.last("http-webhook-max-interval")
         && max_interval < INTERVAL_MIN
     {
-        diagnostics.error(setting.at(0), "http-webhook-max-interval is at least 1m");
+        diagnostics.error(setting.at(0), "http-webhook-max-interval must be at least 1m");
     }
     let wrong = |message| Diagnostic::error(setting.at(0), message);
     let url = diagnostics.keep(setting.text(0).unwrap_or_default().parse().map_err(wrong))?;
@@ -52,7 +54,7 @@ pub(super) fn webhook(
     Some(Webhook { endpoint, max_interval, log_verbose: own.flag("http-webhook-log-verbose") })
 }
 
-/// Versions and ciphers are those of a queue about which nothing is said.
+/// The webhook's TLS settings. Versions and ciphers are the defaults of `<domain>`.
 fn tls(own: &View<'_>) -> ClientTls {
     let file = |path| CertificateFile { path, password: None };
     ClientTls {
@@ -81,12 +83,12 @@ fn without_url(own: &View<'_>, diagnostics: &mut Diagnostics) {
     }
 }
 
-/// `max-size` of a webhook.
+/// Reads and validates the `max-size` of a webhook, in bytes.
 pub(super) fn batch_size(own: &View<'_>, diagnostics: &mut Diagnostics) -> u64 {
     let Some(setting) = own.last("max-size") else { return BATCH_USUAL };
     let size = own.size_bytes("max-size").unwrap_or(u64::MAX);
     if !(BATCH_MIN..=BATCH_MAX).contains(&size) {
-        diagnostics.error(setting.at(0), "max-size of a webhook is between 50K and 10M");
+        diagnostics.error(setting.at(0), "max-size of a webhook must be between 50K and 10M");
     }
     size
 }

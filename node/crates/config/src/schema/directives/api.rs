@@ -1,4 +1,4 @@
-//! `<transmissions-api>` and its listeners: submission over HTTP.
+//! Directives of `<transmissions-api>` and its listeners: mail submission over HTTP.
 
 use super::shorthand::{
     API, API_LISTENER, BOOLEAN, CERTIFICATE, CIPHERS, DH_BITS, FILE, NO_DHE, OLD_TLS,
@@ -13,14 +13,14 @@ pub(super) const TABLE: &[Directive] = &[
         .since("5.0")
         .example("api-key 0123456789abcdef")
         .doc(
-            "A key that is accepted in the Authorization header. Whoever has one may send to any \
-              domain; without a key nobody may submit.",
+            "A key that is accepted in the Authorization header. A client with a valid key may \
+             send to any domain. If no key is configured, no client can submit mail.",
         ),
     Directive::new("log-requests", API, BOOLEAN)
         .default("no")
         .since("5.0")
         .example("log-requests no")
-        .doc("Log the requests to the HTTP submission interface, and how each was answered."),
+        .doc("Log each request to the HTTP submission interface and its response."),
     Directive::new("log-data", API, BOOLEAN)
         .default("no")
         .since("5.0")
@@ -39,43 +39,44 @@ pub(super) const LISTENERS: &[Directive] = &[
         .since("5.0")
         .example("tls-certificate /etc/convoy/api.pem")
         .doc(
-            "PEM file with private key and certificate chain of this listener, and the password \
-              if the key is encrypted. Without it the listener is not opened.",
+            "PEM file with the private key and certificate chain of this listener, followed by \
+             the password if the key is encrypted. Without it the listener is not opened.",
         ),
     Directive::new("tls-ca-file", API_LISTENER, FILE)
         .since("5.0")
         .example("tls-ca-file /etc/convoy/client-ca.pem")
         .doc(
-            "Certificate authorities by which certificates of clients are verified. A client need \
-              not show one; if it does, and the certificate does not verify, the connection is \
-              closed.",
+            "CA certificates used to verify client certificates. A client certificate is \
+             optional, but if a client presents one that fails verification, the connection is \
+             closed.",
         ),
     Directive::new("tls-trusted-certificate", API_LISTENER, FILE)
         .alias_of("tls-ca-file")
         .since("5.0")
         .example("tls-trusted-certificate /etc/convoy/partner.pem")
         .doc(
-            "The guide names it once, without a description. It is taken for tls-ca-file, whose \
-              file may also hold certificates of clients themselves.",
+            "PowerMTA's guide mentions this directive once, without describing it. Convoy treats \
+             it as tls-ca-file, whose file may also contain the client certificates themselves.",
         ),
     Directive::new("tls-allow-sslv3", API_LISTENER, BOOLEAN)
         .default("no")
         .since("5.0")
         .moot(OLD_TLS)
         .example("tls-allow-sslv3 no")
-        .doc("Was the switch for SSL 3.0 on this listener; later guides refuse it."),
+        .doc("In PowerMTA, allowed SSL 3.0 on this listener; later versions of its guide reject \
+             the directive."),
     Directive::new("tls-allow-tlsv1", API_LISTENER, BOOLEAN)
         .default("no")
         .since("5.0")
         .moot(OLD_TLS)
         .example("tls-allow-tlsv1 no")
-        .doc("Was the switch for TLS 1.0 on this listener."),
+        .doc("In PowerMTA, allowed TLS 1.0 on this listener."),
     Directive::new("tls-allow-tlsv1.1", API_LISTENER, BOOLEAN)
         .default("no")
         .since("5.0")
         .moot(OLD_TLS)
         .example("tls-allow-tlsv1.1 no")
-        .doc("Was the switch for TLS 1.1 on this listener."),
+        .doc("In PowerMTA, allowed TLS 1.1 on this listener."),
     Directive::new("tls-allow-tlsv1.2", API_LISTENER, BOOLEAN)
         .default("yes")
         .since("5.0")
@@ -95,11 +96,12 @@ pub(super) const LISTENERS: &[Directive] = &[
         .default(SUITES)
         .since("5.0r5")
         .example("tls-tlsv1.3-ciphersuites TLS_AES_256_GCM_SHA384")
-        .doc("TLS 1.3 suites of this listener, separated by colons."),
+        .doc("TLS 1.3 cipher suites of this listener, separated by colons."),
     Directive::new("tls-dh-key-length", API_LISTENER, DH_BITS)
         .default("1024")
         .since("5.0r5")
         .moot(NO_DHE)
         .example("tls-dh-key-length 2048")
-        .doc("Was the length in bits of the Diffie-Hellman parameters on this listener."),
+        .doc("In PowerMTA, set the length in bits of the Diffie-Hellman parameters on this \
+             listener."),
 ];

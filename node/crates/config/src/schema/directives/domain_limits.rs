@@ -1,4 +1,5 @@
-//! `<domain>`: how many connections, recipients and bytes a queue may have, over all nodes.
+//! Directives of `<domain>` that limit a queue's connections, recipients and bytes across all
+//! nodes.
 
 use super::shorthand::{
     BOOLEAN, COUNT, DATA_RATE, DOMAIN, LIMIT, NETWORK_DATA_RATE, NETWORK_LIMIT, NETWORK_RATE, RATE,
@@ -6,136 +7,139 @@ use super::shorthand::{
 };
 use crate::schema::directive::{Arg, Directive, Kind};
 
-/// Limits and rates; all hold per queue, that is per domain and virtual MTA.
+/// Limits and rates. Each applies per queue, that is, per combination of domain and virtual MTA.
 pub(super) const TABLE: &[Directive] = &[
     Directive::new("max-smtp-out", DOMAIN, LIMIT)
         .default("20")
         .since("3.0")
         .example("max-smtp-out 50")
         .doc(
-            "Most simultaneous connections of the queue, over all nodes of the cluster together. \
-              The limits of the virtual MTA and of the server hold besides.",
+            "Maximum number of concurrent connections for the queue, across all nodes of the \
+             cluster. The limits of the virtual MTA and of the server also apply.",
         ),
     Directive::new("backoff-max-smtp-out", DOMAIN, LIMIT)
         .default("20")
         .example("backoff-max-smtp-out 1")
         .doc(
-            "As max-smtp-out, while the queue is in backoff mode. The default allows no more than \
-              max-smtp-out does.",
+            "Replaces max-smtp-out while the queue is in backoff mode. If this directive is not \
+             set, the lower of its default and max-smtp-out applies.",
         ),
     Directive::new("source-ip-max-smtp-out", DOMAIN, NETWORK_LIMIT)
         .repeated()
         .since("5.0")
         .example("source-ip-max-smtp-out 10.0.0.0/24 5")
         .doc(
-            "Most simultaneous connections of the queue from each local address of the network. \
-              Addresses for which there is no such line have no limit of their own; of \
-              several networks, the smallest counts.",
+            "Maximum number of concurrent connections for the queue from each source address in \
+             the network. An address that is in no listed network has no limit of its own. If an \
+             address is in several networks, the most specific one applies.",
         ),
     Directive::new("max-smtp-out-per-source-ip", DOMAIN, LIMIT)
         .default("unlimited")
         .example("max-smtp-out-per-source-ip 5")
         .doc(
-            "Old form of source-ip-max-smtp-out, for all local addresses that no line of that one \
-              names.",
+            "Legacy form of source-ip-max-smtp-out. It applies to every source address that no \
+             source-ip-max-smtp-out line covers.",
         ),
     Directive::new("max-connect-rate", DOMAIN, RATE)
         .default("unlimited")
         .example("max-connect-rate 30/m")
         .doc(
-            "Most new connections of the queue in the period, over all nodes of the cluster \
-              together. Connections are spaced evenly. Every attempt at a host counts, and so does \
-              a second one that goes on in clear.",
+            "Maximum number of new connections for the queue per period, across all nodes of the \
+             cluster. Connections are spaced evenly. Every connection attempt to a host counts, \
+             including a reconnection that falls back to plaintext.",
         ),
     Directive::new("backoff-max-connect-rate", DOMAIN, RATE)
         .since("5.0")
         .example("backoff-max-connect-rate 1/m")
         .doc(
-            "As max-connect-rate, while the queue is in backoff mode. When it is absent, \
-              max-connect-rate holds then too.",
+            "Replaces max-connect-rate while the queue is in backoff mode. If it is not set, \
+             max-connect-rate also applies in backoff mode.",
         ),
     Directive::new("source-ip-max-connect-rate", DOMAIN, NETWORK_RATE)
         .repeated()
         .since("5.0")
         .example("source-ip-max-connect-rate 10.0.0.0/24 10/m")
         .doc(
-            "Most new connections of the queue in the period from each local address of the \
-          network. Addresses for which there is no such line have no limit of their own; of \
-              several networks, the smallest counts.",
+            "Maximum number of new connections for the queue per period from each source address \
+             in the network. An address that is in no listed network has no limit of its own. If \
+             an address is in several networks, the most specific one applies.",
         ),
     Directive::new("max-msg-rate", DOMAIN, RATE)
         .default("unlimited")
         .example("max-msg-rate 1000/h")
         .doc(
-            "Most recipients that the queue attempts in the period, over all nodes of the cluster \
-              together. Attempts count, whether or not they succeed. They are spaced evenly; in \
-              one transaction go at most a fiftieth of them, and at least one.",
+            "Maximum number of recipients that the queue attempts per period, across all nodes \
+             of the cluster. Every attempt counts, whether or not it succeeds. Attempts are \
+             spaced evenly; one transaction carries at most a fiftieth of the period's limit, \
+             but at least one recipient.",
         ),
     Directive::new("backoff-max-msg-rate", DOMAIN, RATE).example("backoff-max-msg-rate 10/h").doc(
-        "As max-msg-rate, while the queue is in backoff mode. When it is absent, max-msg-rate \
-              holds then too.",
+        "Replaces max-msg-rate while the queue is in backoff mode. If it is not set, \
+         max-msg-rate also applies in backoff mode.",
     ),
     Directive::new("source-ip-max-msg-rate", DOMAIN, NETWORK_RATE)
         .repeated()
         .since("5.0")
         .example("source-ip-max-msg-rate 10.0.0.0/24 100/h")
         .doc(
-            "Most recipients that the queue attempts in the period from each local address of the \
-          network. Addresses for which there is no such line have no limit of their own; of \
-              several networks, the smallest counts.",
+            "Maximum number of recipients that the queue attempts per period from each source \
+             address in the network. An address that is in no listed network has no limit of its \
+             own. If an address is in several networks, the most specific one applies.",
         ),
     Directive::new("max-msg-per-hour", DOMAIN, COUNT)
         .alias_of("max-msg-rate")
         .since("3.0")
         .example("max-msg-per-hour 1000")
         .doc(
-            "Old form of max-msg-rate with an hour as the period: max-msg-rate 1000/h says the \
-              same. When both are given, the one that stands later counts.",
+            "Legacy form of max-msg-rate with a period of one hour: max-msg-per-hour 1000 is \
+             equivalent to max-msg-rate 1000/h. If both are set, the later one applies.",
         ),
     Directive::new("backoff-max-msg-per-hour", DOMAIN, COUNT)
         .alias_of("backoff-max-msg-rate")
         .since("3.0")
         .example("backoff-max-msg-per-hour 10")
-        .doc("Old form of backoff-max-msg-rate with an hour as the period."),
+        .doc("Legacy form of backoff-max-msg-rate with a period of one hour."),
     Directive::new("max-data-volume-rate", DOMAIN, DATA_RATE)
         .default("unlimited")
         .since("5.0")
         .example("max-data-volume-rate 10g/2h")
         .doc(
-            "Most bytes of messages that the queue delivers in the period, over all nodes of the \
-              cluster together. Failed attempts do not count. A message of any size goes once \
-              those before it are paid for, and the next one waits until it is paid for, too.",
+            "Maximum number of message bytes that the queue delivers per period, across all \
+             nodes of the cluster. Failed attempts do not count. A message of any size is sent \
+             once the rate has covered the messages before it; the next message then waits until \
+             the rate has covered this one too.",
         ),
     Directive::new("backoff-max-data-volume-rate", DOMAIN, DATA_RATE)
         .since("5.0")
         .example("backoff-max-data-volume-rate 500m/h")
         .doc(
-            "As max-data-volume-rate, while the queue is in backoff mode. When it is absent, \
-              max-data-volume-rate holds then too.",
+            "Replaces max-data-volume-rate while the queue is in backoff mode. If it is not set, \
+             max-data-volume-rate also applies in backoff mode.",
         ),
     Directive::new("source-ip-max-data-volume-rate", DOMAIN, NETWORK_DATA_RATE)
         .repeated()
         .since("5.0")
         .example("source-ip-max-data-volume-rate 10.0.0.0/24 500m/h")
         .doc(
-            "Most bytes that the queue delivers in the period from each local address of the \
-          network. Addresses for which there is no such line have no limit of their own; of \
-              several networks, the smallest counts.",
+            "Maximum number of bytes that the queue delivers per period from each source address \
+             in the network. An address that is in no listed network has no limit of its own. If \
+             an address is in several networks, the most specific one applies.",
         ),
     Directive::new("max-msg-per-connection", DOMAIN, LIMIT)
         .default("0")
         .example("max-msg-per-connection 100")
         .doc(
-            "How many messages to send over one connection before it is closed and another one \
-              opened. 0 sets no limit.",
+            "Maximum number of messages to send over one connection before it is closed and a \
+             new one is opened. 0 means no limit.",
         ),
     Directive::new("max-rcpt-per-transaction", DOMAIN, LIMIT)
         .default("1000")
         .since("5.0")
         .example("max-rcpt-per-transaction 100")
         .doc(
-            "Most recipients named in one transaction; a message with more of them in the queue \
-              is sent several times over. 0 and unlimited set no limit.",
+            "Maximum number of recipients in one SMTP transaction. A message with more \
+             recipients in the queue is sent in several transactions. 0 and unlimited mean no \
+             limit.",
         ),
     Directive::new("max-rcpt-per-message", DOMAIN, LIMIT)
         .default("1000")
@@ -150,26 +154,27 @@ pub(super) const TABLE: &[Directive] = &[
         .default("unlimited")
         .example("max-errors-per-connection 10")
         .doc(
-            "Close a connection after this many replies that refused a recipient, and go on over \
-              another one.",
+            "Close a connection after this many replies that reject a recipient, and continue on \
+             a new connection.",
         ),
     Directive::new("smtp-out-rampup-interval", DOMAIN, TIME)
         .default("0")
         .since("5.0")
         .example("smtp-out-rampup-interval 10s")
         .doc(
-            "Least time before the queue has another connection, over all nodes of the cluster \
-              together. A connection that only takes the place of another one, to the next host \
-              for instance, does not wait.",
+            "Minimum interval before the queue opens an additional connection, across all nodes \
+             of the cluster. A connection that only replaces another one, for instance to try \
+             the next host, is not delayed.",
         ),
     Directive::new("connection-idle-timeout", DOMAIN, TIME)
         .default("0")
         .since("5.0")
         .example("connection-idle-timeout 30s")
         .doc(
-            "Keep a connection open for this long after its last message, in case more mail for \
-              the queue comes in. It may be at most 10 minutes. A connection is kept for two \
-              seconds in any case, and for 0.3 while others wait for a place.",
+            "Keep a connection open for this long after its last message, in case more mail \
+             arrives for the queue. The maximum is 10 minutes. An idle connection is always kept \
+             for at least two seconds, or 0.3 seconds while other queues are waiting for a \
+             connection slot.",
         ),
     Directive::new(
         "max-cold-virtual-mta-msg",
@@ -179,11 +184,11 @@ pub(super) const TABLE: &[Directive] = &[
     .default("0/d")
     .example("max-cold-virtual-mta-msg 100/d,200/d,400/d")
     .doc(
-        "How many recipients of this domain get their mail through each cold-virtual-mta of the \
-              virtual MTA on a day, to warm up its address: the first ones of the day, over all \
-              nodes of the cluster. A list gives one value for each day since the first, and its \
-              last value repeats. A day begins at midnight, local time. `mtactl show warmup` tells \
-              how far it is.",
+        "Daily warm-up quota: the number of recipients in this domain that are sent through each \
+         cold-virtual-mta of the virtual MTA per day, to warm up its address. The first \
+         recipients of the day are used, counted across all nodes of the cluster. A list gives \
+         one value for each day of the warm-up, and its last value repeats. A day begins at \
+         midnight, local time. `mtactl show warmup` shows the progress.",
     ),
     Directive::new(
         "queue-priority",
@@ -193,10 +198,10 @@ pub(super) const TABLE: &[Directive] = &[
     .default("50")
     .example("queue-priority 80")
     .doc(
-        "Rank of the queue when connections are scarce, under total-max-smtp-out or max-smtp-out \
-              of a virtual MTA: the next free one goes to the queue of the highest rank, and \
-              queues of lower rank end connections for it. Each node goes by it with its own part \
-              of a limit.",
+        "Priority of the queue when total-max-smtp-out or a virtual MTA's max-smtp-out is \
+         reached. The next free connection goes to the queue with the highest priority, and \
+         queues with lower priority close connections to make room for it. Each node applies \
+         priorities within its own share of a limit.",
     ),
     Directive::new(
         "delivery-priority",
@@ -212,24 +217,25 @@ pub(super) const TABLE: &[Directive] = &[
         .default("yes")
         .example("allow-priority-interruption yes")
         .doc(
-            "End connections of this queue after their current message when a queue with a higher \
-              queue-priority waits for one. With no, they go on.",
+            "Close this queue's connections after their current message when a queue with a \
+             higher queue-priority is waiting for a connection. With no, they stay open.",
         ),
     Directive::new("allow-priority-interruption-during-transfer", DOMAIN, BOOLEAN)
         .default("no")
         .example("allow-priority-interruption-during-transfer no")
         .doc(
-            "End connections of this queue for one with a higher queue-priority even while a \
-              message is being sent. The message counts as not tried and stays due. Once its end \
-              was sent, the answer is waited for. It says nothing when \
-              allow-priority-interruption is no.",
+            "Close this queue's connections for a queue with a higher queue-priority even while \
+             a message is being transferred. The interrupted message does not count as attempted \
+             and remains due. If the end of the data has already been sent, the reply is awaited \
+             first. Has no effect when allow-priority-interruption is no.",
         ),
     Directive::new("allow-cancel-during-transfer", DOMAIN, BOOLEAN)
         .default("yes")
         .example("allow-cancel-during-transfer yes")
         .doc(
-            "When another node is to lead, as at a stop, break off messages that take more than \
-              three seconds, for the other to send again. With no, their end is waited for, up to \
-              a minute: some servers deliver what they have of a message that is broken off.",
+            "When leadership moves to another node, for instance at shutdown, abort transfers \
+             that take more than three seconds; the new leader sends those messages again. With \
+             no, transfers get up to a minute to finish, because some servers deliver the \
+             partial content of an aborted message.",
         ),
 ];

@@ -1,4 +1,5 @@
-//! `<domain>`: what of a delivery goes to the log, to memory and to the accounting files.
+//! Directives of `<domain>` that control logging, in-memory event history and accounting of
+//! deliveries.
 
 use super::shorthand::{BOOLEAN, COUNT, DOMAIN};
 use crate::schema::directive::{Arg, Directive, Kind};
@@ -14,19 +15,20 @@ pub(super) const TABLE: &[Directive] = &[
         .default("no")
         .since("3.0")
         .example("log-commands no")
-        .doc("Log the SMTP dialogue with the domain's servers. Passwords are left out."),
+        .doc("Log the SMTP commands and replies exchanged with the domain's servers. Passwords \
+             are omitted."),
     Directive::new("log-data", DOMAIN, BOOLEAN)
         .default("no")
         .since("3.0")
         .example("log-data no")
         .doc(
-            "Log the bytes of messages as they are sent, readable and in hexadecimal. It makes \
-              very large logs that hold private mail.",
+            "Log the bytes of messages as they are sent, as text and in hexadecimal. This \
+             produces very large logs that contain private mail.",
         ),
     Directive::new("log-resolution", DOMAIN, BOOLEAN)
         .default("no")
         .example("log-resolution no")
-        .doc("Log the DNS queries for the domain and their answers."),
+        .doc("Log the DNS queries for the domain and their responses."),
     Directive::new("log-transfer-failures", DOMAIN, BOOLEAN)
         .default("no")
         .example("log-transfer-failures yes")
@@ -41,30 +43,33 @@ pub(super) const TABLE: &[Directive] = &[
         .since("3.0")
         .example("log-messages no")
         .doc(
-            "Log a line each time a message was tried: its id, size, sender, first recipient, and \
-              how many recipients were delivered, bounced, or will be tried again. In the sections \
-              {bounceprocessor} and {feedbackloop} it is about mail that processors have read.",
+            "Log a line for each delivery attempt of a message: its id, size, sender and first \
+             recipient, and the number of recipients that were delivered, bounced or deferred. \
+             In the domain sections {bounceprocessor} and {feedbackloop}, it logs the mail that \
+             those processors have consumed.",
         ),
     Directive::new("max-events-recorded", DOMAIN, COUNT)
         .default("10")
         .example("max-events-recorded 10")
         .doc(
-            "How many recent events of the queue each node keeps in memory for monitoring, 1000 at \
-              most. 0 keeps none. While there are 200,000 over all queues, one with a new event \
-              keeps 10.",
+            "Number of the queue's recent events that each node keeps in memory for monitoring, \
+             at most 1000. 0 keeps none. While all queues together hold 200,000 events, a queue \
+             that records a new event keeps only 10.",
         ),
     Directive::new("track-recipient-events", DOMAIN, BOOLEAN)
         .default("no")
         .example("track-recipient-events no")
         .doc(
-            "Keep the last 50 recipients of the queue that were not delivered, beside its other \
-              events. With no, one of each message is among those that max-events-recorded counts.",
+            "Keep the queue's last 50 undelivered recipients in addition to its other events. \
+             With no, one recipient of each message is recorded among the events that \
+             max-events-recorded limits.",
         ),
     Directive::new("disable-acct-records", DOMAIN, &[Arg::required("TYPES", Kind::RecordTypes)])
         .since("5.0")
         .example("disable-acct-records t,tq")
         .doc(
-            "Write no accounting records of these types for the queue, to any accounting file: d, \
-              b, t and tq, or their long names. Other records belong to no queue.",
+            "Do not write accounting records of these types for the queue to any accounting \
+             file: d, b, t and tq, or their long names. Other record types do not belong to a \
+             queue.",
         ),
 ];

@@ -1,24 +1,25 @@
-//! `<domain>`: when to try again, when to give up, and backoff mode.
+//! Directives of `<domain>` for retries, expiry and backoff mode.
 
 use super::shorthand::{BOOLEAN, COUNT, DOMAIN, LIST, NAME, TIME, TIME_OR_NEVER, TIMES, WORD};
 use crate::schema::directive::{Arg, Directive, Kind};
 
-/// Retry intervals, expiry, and replies that decide about them.
+/// Retry intervals, expiry, and the handling of particular replies.
 pub(super) const TABLE: &[Directive] = &[
     Directive::new("retry-after", DOMAIN, TIMES)
         .default("10m")
         .since("3.0")
         .example("retry-after 10m,10m,30m,1h")
         .doc(
-            "How long the queue waits after a failed attempt. A list, without blanks, is walked \
-              through attempt by attempt and its last value repeats. A success starts it afresh.",
+            "How long the queue waits after a failed attempt. With a list (written without \
+             spaces), each successive failure uses the next value, and the last value repeats. A \
+             successful attempt restarts the list.",
         ),
     Directive::new("retry-recipients-after", DOMAIN, TIME)
         .default("10m")
         .example("retry-recipients-after 15m")
         .doc(
-            "Least time until a recipient that was refused with a 4xx reply is tried again. The \
-              message's other recipients do not wait for it.",
+            "Minimum time before retrying a recipient that was deferred with a 4xx reply. The \
+             message's other recipients are not delayed.",
         ),
     Directive::new("retry-after-dns-error", DOMAIN, TIME)
         .default("1m")
@@ -30,19 +31,19 @@ pub(super) const TABLE: &[Directive] = &[
         .since("5.0")
         .example("retry-upon-new-mail yes")
         .doc(
-            "Try a queue at once when new mail for it comes in, though it waits by retry-after \
-              since its servers could not be reached; but not within ten seconds of the last \
-              failure, and not in backoff mode.",
+            "When new mail arrives for a queue that is waiting for retry-after because its \
+             servers were unreachable, retry immediately. This does not happen within ten \
+             seconds of the last failure, or in backoff mode.",
         ),
     Directive::new("bounce-after", DOMAIN, TIME)
         .default("4d12h")
         .since("3.0")
         .example("bounce-after 2d")
         .doc(
-            "Age at which a message that could not be delivered is given up and bounced, with the \
-              last error as the reason. It counts from the reception of the message. In a queue \
-              that cannot be reached it is noticed at a retry, but no more often than every four \
-              minutes for each million recipients.",
+            "Age at which an undelivered message expires and is bounced, with the last error as \
+             the reason. The age counts from the time the message was received. In a queue whose \
+             servers are unreachable, expiry is checked at each retry, but at most once every \
+             four minutes per million recipients.",
         ),
     Directive::new(
         "bounce-upon-no-mx",
@@ -52,44 +53,45 @@ pub(super) const TABLE: &[Directive] = &[
     .default("no")
     .example("bounce-upon-no-mx 1h")
     .doc(
-        "With yes, bounce when the domain has no MX record, without trying its own address. With a \
-              time, try that, and bounce messages queued for at least that long when it gives no \
-              answer; with no, they are tried until bounce-after. A domain that refuses all mail \
-              by a null MX record is bounced at once in any case. It says nothing beside \
-              smtp-hosts.",
+        "What to do when the domain has no MX record. With yes, bounce without trying the \
+         domain's own address. With a time, try that address and, if it does not respond, bounce \
+         the messages that have been queued for at least that long. With no, retry until \
+         bounce-after. Mail for a domain with a null MX record always bounces immediately. Has \
+         no effect when smtp-hosts is set.",
     ),
     Directive::new("bounce-upon-5xx-greeting", DOMAIN, BOOLEAN)
         .default("yes")
         .example("bounce-upon-5xx-greeting no")
         .doc(
-            "Bounce all mail of the attempt when the greetings of all servers that are tried are 5xx \
-              replies. With no, such a greeting counts as a temporary failure.",
+            "Bounce all mail of a delivery attempt when every server that was tried greets with \
+             a 5xx reply. With no, such a greeting counts as a temporary failure.",
         ),
     Directive::new("bounce-upon-transfer-failure", DOMAIN, BOOLEAN)
         .default("no")
         .example("bounce-upon-transfer-failure no")
         .doc(
-            "Bounce a message when the connection broke while it was being sent, instead of \
-              trying again.",
+            "Bounce a message instead of retrying it when the connection breaks while it is \
+             being sent.",
         ),
     Directive::new("bounce-upon-pix-transfer-failure", DOMAIN, BOOLEAN)
         .default("no")
         .example("bounce-upon-pix-transfer-failure no")
-        .doc("The same, only where the greeting shows a PIX firewall by ten or more asterisks."),
+        .doc("Like bounce-upon-transfer-failure, but only for servers behind a PIX firewall, \
+             which is recognised by ten or more asterisks in the greeting."),
     Directive::new("smtp-553-means-invalid-mailbox", DOMAIN, BOOLEAN)
         .default("yes")
         .example("smtp-553-means-invalid-mailbox yes")
         .doc(
-            "Take a 553 reply to RCPT without an enhanced status code to mean that the mailbox \
-              does not exist, status 5.1.1.",
+            "Treat a 553 reply to RCPT that has no enhanced status code as a nonexistent \
+             mailbox, status 5.1.1.",
         ),
     Directive::new("smtp-421-means-mx-unavailable", DOMAIN, BOOLEAN)
         .default("no")
         .example("smtp-421-means-mx-unavailable yes")
         .doc(
-            "Upon a 421 reply close the connection and go on with the domain's next mail \
-              exchanger in the same attempt. Where it comes before another message on a connection \
-              that was good for some, the host is used on.",
+            "On a 421 reply, close the connection and continue with the domain's next MX host in \
+             the same attempt. If the reply comes at the start of a further message on a \
+             connection that has already delivered mail, the same host continues to be used.",
         ),
     Directive::new("421-means-mx-unavailable", DOMAIN, BOOLEAN)
         .default("no")
@@ -102,38 +104,39 @@ pub(super) const TABLE: &[Directive] = &[
         .since("5.0")
         .example("replace-smtp-421-service-response no")
         .doc(
-            "Put the words service unavailable in place of the server's text when a 421 reply is \
-              reported to the sender. Accounting files have the server's own.",
+            "Replace the server's text with the words service unavailable when a 421 reply is \
+             reported to the sender. Accounting files keep the original text.",
         ),
     Directive::new("assume-delivery-upon-data-termination-timeout", DOMAIN, BOOLEAN)
         .default("no")
         .example("assume-delivery-upon-data-termination-timeout no")
         .doc(
-            "Count a message as delivered when the server did not answer the end of its data in \
-              time. With no it is sent again later, and the recipient may get it twice.",
+            "Count a message as delivered when the server does not reply to the end of its data \
+             in time. With no, the message is retried later, and the recipient may receive it \
+             twice.",
         ),
     Directive::new("notify-of-delay-every", DOMAIN, TIME_OR_NEVER)
         .default("4h")
         .example("notify-of-delay-every 4h")
         .doc(
-            "How often senders who asked for notices of delay (NOTIFY=DELAY) are told that a message \
-              is still waiting. They are told when an attempt has failed, the last one before the \
-              time is up or the first one after it.",
+            "Interval between delay DSNs to senders that requested them (NOTIFY=DELAY). A DSN is \
+             sent after a failed attempt: either the last attempt before the interval ends or \
+             the first one after it.",
         ),
     Directive::new("mx-connection-attempts", DOMAIN, COUNT)
         .default("10")
         .example("mx-connection-attempts 10")
         .doc(
-            "How many addresses of the domain's hosts are tried before the queue waits for its next \
-              attempt, which begins with those that are left. 0 sets no limit.",
+            "Maximum number of addresses of the domain's hosts that are tried in one attempt. \
+             The next attempt starts with the addresses that were not tried. 0 means no limit.",
         ),
     Directive::new("smtp-multiple-line-response-timeout", DOMAIN, TIME)
         .default("5m")
         .example("smtp-multiple-line-response-timeout 5m")
         .doc(
-            "How long a server may take for the other lines of a reply, once it has sent the first \
-              one. For replies to the end of a message, what smtp-data-termination-timeout says of \
-              short times holds here, too.",
+            "How long a server may take to send the remaining lines of a multi-line reply after \
+             the first one. As with smtp-data-termination-timeout, a short time can cause \
+             duplicates when it expires during the reply to the end of a message.",
         ),
 ];
 
@@ -145,10 +148,10 @@ pub(super) const BACKOFF: &[Directive] = &[
     Directive::new("backoff-retry-after", DOMAIN, TIMES)
         .default("1h")
         .example("backoff-retry-after 20m,1h")
-        .doc("As retry-after, while the queue is in backoff mode."),
+        .doc("Replaces retry-after while the queue is in backoff mode."),
     Directive::new("backoff-notify", DOMAIN, LIST).example("backoff-notify ops@example.com").doc(
-        "Addresses that are told by mail when the queue enters or leaves backoff mode. An \
-              empty string clears an inherited list.",
+        "Addresses that are notified by email when the queue enters or leaves backoff mode. An \
+         empty string clears an inherited list.",
     ),
     Directive::new("backoff-to-normal-after", DOMAIN, TIME_OR_NEVER)
         .default("never")
@@ -179,8 +182,8 @@ pub(super) const BACKOFF: &[Directive] = &[
         .since("5.0")
         .example("disabled-source-ip-notify ops@example.com")
         .doc(
-            "Addresses that are told by mail when a source address of the queue is disabled or \
-              enabled again.",
+            "Addresses that are notified by email when a source address of the queue is disabled \
+             or enabled again.",
         ),
     Directive::new("reenable-source-ip-after", DOMAIN, TIME_OR_NEVER)
         .default("never")

@@ -1,4 +1,4 @@
-//! `<domain>`: TLS and authentication towards other servers.
+//! Directives of `<domain>` for outbound TLS and SMTP authentication.
 
 use super::shorthand::{
     BOOLEAN, CERTIFICATE, CIPHERS, CLIENT_GROUPS, DOMAIN, FILE, GROUPS, OLD_TLS, STRONG_CIPHERS,
@@ -13,69 +13,71 @@ pub(super) const TABLE: &[Directive] = &[
         .since("3.0")
         .example("use-starttls yes")
         .doc(
-            "Encrypt with STARTTLS when the receiving server offers it. When encryption cannot be \
-              had and require-starttls is off, the message goes in clear in the same attempt: on \
-              the same connection if the server refuses STARTTLS in words, on a new one if the \
-              handshake fails. A host whose handshake failed is remembered for \
-              tls-broken-host-memory.",
+            "Encrypt with STARTTLS when the receiving server offers it. If TLS cannot be \
+             established and require-starttls is off, the message is sent in plaintext in the \
+             same attempt: on the same connection if the server rejects the STARTTLS command, or \
+             on a new one if the handshake fails. A host whose handshake failed is remembered \
+             for tls-broken-host-memory.",
         ),
     Directive::new("require-starttls", DOMAIN, BOOLEAN)
         .default("no")
         .example("require-starttls yes")
         .doc(
-            "Never send in clear: when the server does not offer STARTTLS or the handshake fails, \
-              the connection is closed, the next host is tried, and the message waits for its next \
-              attempt. Has a meaning only while use-starttls is on.",
+            "Never send in plaintext. If the server does not offer STARTTLS or the handshake \
+             fails, the connection is closed, the next host is tried, and the message waits for \
+             its next attempt. Has an effect only while use-starttls is on.",
         ),
     Directive::new("use-dane", DOMAIN, BOOLEAN)
         .default("no")
         .since("5.0")
         .example("use-dane yes")
         .doc(
-            "Look up the TLSA records of the receiving host through DNSSEC (RFC 7672), demand TLS \
-              and verify the certificate by them, and never fall back to clear text where they \
-              exist. Answers are validated by the server itself, so its name servers must pass on \
-              signatures. A host whose answers do not validate is passed over, and the message \
-              waits when there is no other. It takes precedence over use-mta-sts, \
-              require-starttls and smtp-tls-ca-file, and has no meaning while use-starttls is \
-              off. The first 5.0 had it on by default, later ones off.",
+            "Use DANE (RFC 7672): look up the TLSA records of the receiving host with DNSSEC \
+             and, if there are any, require TLS, verify the certificate against them and never \
+             fall back to plaintext. Convoy validates DNSSEC responses itself, so its name \
+             servers must pass on signatures. A host whose records fail validation is skipped, \
+             and the message is deferred if there is no other host. DANE takes precedence over \
+             use-mta-sts, require-starttls and smtp-tls-ca-file, and has no effect while \
+             use-starttls is off. It was on by default in the first release of PowerMTA 5.0 and \
+             off in later ones.",
         ),
     Directive::new("use-mta-sts", DOMAIN, BOOLEAN)
         .default("no")
         .since("5.0r5")
         .example("use-mta-sts yes")
         .doc(
-            "Fetch the domain's MTA-STS policy over HTTPS and obey it: only hosts that it names, \
-              only with TLS, and with a certificate that is valid for the host's name and issued \
-              by an authority of the system, or of smtp-tls-ca-file. A policy in mode testing \
-              stops no mail and is reported. Where DANE applies, it comes first.",
+            "Fetch the domain's MTA-STS policy over HTTPS and enforce it: deliver only to the \
+             hosts that it lists, only over TLS, and only if the certificate is valid for the \
+             host's name and issued by a CA that the system trusts or that is in \
+             smtp-tls-ca-file. A policy in testing mode blocks no mail, but its results are \
+             reported. DANE takes precedence where it applies.",
         ),
     Directive::new("reuse-ssl-session", DOMAIN, BOOLEAN)
         .default("no")
         .example("reuse-ssl-session yes")
         .doc(
-            "Resume TLS sessions on later connections to the same host and address instead of \
-              making a full handshake, for an hour at most after one. Resumption shows no \
-              certificate, so what the full handshake found of it is kept with the session and \
-              reported again. Convoy resumes sessions of TLS 1.2 and 1.3. An open connection is \
-              used for further messages in any case, which saves more.",
+            "Resume TLS sessions on later connections to the same host and address, for at most \
+             an hour after a full handshake. A resumed handshake presents no certificate, so the \
+             verification result of the full handshake is kept with the session and reported \
+             again. Convoy resumes both TLS 1.2 and TLS 1.3 sessions. Regardless of this \
+             setting, open connections are reused for further messages, which saves more.",
         ),
     Directive::new("smtp-tls-allow-sslv3", DOMAIN, BOOLEAN)
         .default("no")
         .moot(OLD_TLS)
         .example("smtp-tls-allow-sslv3 no")
         .doc(
-            "Was the switch for SSL 3.0 towards other servers; later guides refuse it. Convoy \
-              never speaks SSL 3.0.",
+            "In PowerMTA, allowed SSL 3.0 for outbound connections; later versions of its guide \
+             reject the directive. Convoy never uses SSL 3.0.",
         ),
     Directive::new("smtp-tls-allow-tlsv1", DOMAIN, BOOLEAN)
         .default("no")
         .moot(OLD_TLS)
         .example("smtp-tls-allow-tlsv1 no")
         .doc(
-            "Was the switch for TLS 1.0 towards other servers. Convoy never speaks TLS 1.0; a \
-              server that has nothing newer gets the mail in clear, or not at all under \
-              require-starttls.",
+            "In PowerMTA, allowed TLS 1.0 for outbound connections. Convoy never uses TLS 1.0; a \
+             server that supports nothing newer receives the mail in plaintext, or not at all \
+             with require-starttls.",
         ),
     Directive::new("smtp-tls-allow-tlsv1.1", DOMAIN, BOOLEAN)
         .default("no")
@@ -83,38 +85,37 @@ pub(super) const TABLE: &[Directive] = &[
         .moot(OLD_TLS)
         .example("smtp-tls-allow-tlsv1.1 no")
         .doc(
-            "Was the switch for TLS 1.1 towards other servers, on by default in PowerMTA. Convoy \
-              never speaks TLS 1.1.",
+            "In PowerMTA, allowed TLS 1.1 for outbound connections, and was on by default. \
+             Convoy never uses TLS 1.1.",
         ),
     Directive::new("smtp-tls-allow-tlsv1.2", DOMAIN, BOOLEAN)
         .default("yes")
         .since("5.0")
         .example("smtp-tls-allow-tlsv1.2 yes")
         .doc(
-            "Use TLS 1.2 towards other servers. With TLS 1.2 and TLS 1.3 both off no handshake \
-              can succeed, so switch off use-starttls instead.",
+            "Allow TLS 1.2 for outbound connections. No handshake can succeed if both TLS 1.2 \
+             and TLS 1.3 are off; to disable TLS, turn off use-starttls instead.",
         ),
     Directive::new("smtp-tls-allow-tlsv1.3", DOMAIN, BOOLEAN)
         .default("yes")
         .since("5.0r5")
         .example("smtp-tls-allow-tlsv1.3 yes")
-        .doc("Use TLS 1.3 towards other servers."),
+        .doc("Allow TLS 1.3 for outbound connections."),
     Directive::new("smtp-client-certificate", DOMAIN, CERTIFICATE)
         .example("smtp-client-certificate /etc/convoy/client.pem")
         .doc(
-            "PEM file with private key and certificate that are presented when the receiving \
-              server asks for a client certificate, and the password if the key is encrypted. An \
-              empty string clears an inherited value.",
+            "PEM file with the private key and certificate to present when the receiving server \
+             asks for a client certificate, followed by the password if the key is encrypted. An \
+             empty string clears an inherited value.",
         ),
     Directive::new("smtp-tls-ca-file", DOMAIN, FILE)
         .example("smtp-tls-ca-file /etc/ssl/certs/ca-certificates.crt")
         .doc(
-            "PEM file of root certificates; naming one turns verification of the receiving \
-              server's certificate on. The chain has to lead to one of the roots and the \
-              certificate has to be valid for the host's name. When verification fails, \
-              opportunistic TLS falls back to clear text as after a failed handshake, and under \
-              require-starttls the message stays queued. Without this directive any certificate is \
-              taken.",
+            "PEM file of root CA certificates. Setting it turns on verification of the receiving \
+             server's certificate: the chain must lead to one of the roots, and the certificate \
+             must be valid for the host's name. If verification fails, opportunistic TLS falls \
+             back to plaintext as after a failed handshake; with require-starttls the message \
+             stays queued. Without this directive, any certificate is accepted.",
         ),
     Directive::new("smtp-tls-ciphers", DOMAIN, CIPHERS)
         .default(STRONG_CIPHERS)
@@ -122,25 +123,27 @@ pub(super) const TABLE: &[Directive] = &[
         .example("smtp-tls-ciphers HIGH:MEDIUM:!ADH:@STRENGTH")
         .doc(
             "OpenSSL cipher string that selects and orders the TLS 1.2 ciphers offered to other \
-              servers, read as smtp-server-tls-ciphers. A string that leaves none is an error.",
+             servers, with the same syntax as smtp-server-tls-ciphers. A string that selects no \
+             cipher is an error.",
         ),
     Directive::new("smtp-tls-tlsv1.3-ciphersuites", DOMAIN, CIPHERS)
         .default(SUITES)
         .since("5.0r5")
         .example("smtp-tls-tlsv1.3-ciphersuites TLS_AES_128_GCM_SHA256")
         .doc(
-            "TLS 1.3 suites offered to other servers, by OpenSSL's names and separated by colons.",
+            "TLS 1.3 cipher suites offered to other servers, given by their OpenSSL names and \
+             separated by colons.",
         ),
     Directive::new("smtp-tls-groups", DOMAIN, GROUPS)
         .default(CLIENT_GROUPS)
         .since("convoy 0.1")
         .example("smtp-tls-groups X25519:P-256:P-384")
         .doc(
-            "Key exchange groups offered to other servers, separated by colons, the preferred one \
-              first, by the names of smtp-server-tls-groups. A key is sent along for the first \
-              one only. Those with MLKEM make the first message larger than one packet when they \
-              come first, and servers exist that hang on it; in a later place a server that wants \
-              one asks for it.",
+            "Key exchange groups offered to other servers, separated by colons, in order of \
+             preference. The names are the same as for smtp-server-tls-groups. A key share is \
+             sent for the first group only. If an MLKEM group comes first, the ClientHello \
+             exceeds one packet, which makes some servers hang; if it comes later, a server that \
+             wants it asks for it.",
         ),
     Directive::new(
         "tls-fallback",
@@ -151,37 +154,37 @@ pub(super) const TABLE: &[Directive] = &[
     .since("convoy 0.1")
     .example("tls-fallback after-delay")
     .doc(
-        "When a message goes in clear to a server that offers STARTTLS and then refuses it or \
-              fails the handshake, under use-starttls without require-starttls: at once, in the \
-              same attempt; after-delay, once the queue has waited for its first retry-after, so \
-              that a passing fault exposes nothing (a host that tls-broken-host-memory remembers \
-              has had its chance); or never, so that the message waits until encryption works. A \
-              server that does not offer STARTTLS gets it in clear in any \
-              case. Nothing ever falls back under require-starttls, where TLSA records were \
-              found, and under an MTA-STS policy that is enforced.",
+        "When to fall back to plaintext if a server offers STARTTLS but then rejects the command \
+         or fails the handshake. Applies with use-starttls and without require-starttls. With \
+         at-once, the message is sent in plaintext in the same attempt. With after-delay, it is \
+         sent in plaintext once the queue has waited for its first retry-after, so that a \
+         transient fault exposes no mail; a host that tls-broken-host-memory remembers gets no \
+         further delay. With never, the message waits until TLS works. A server that does not \
+         offer STARTTLS receives plaintext with any setting. There is never a fallback with \
+         require-starttls, when TLSA records were found, or under an enforced MTA-STS policy.",
     ),
     Directive::new("log-tls", DOMAIN, BOOLEAN)
         .default("no")
         .since("5.0")
         .example("log-tls yes")
         .doc(
-            "Log version, cipher and certificate of each TLS handshake with other servers, and \
-              why one failed.",
+            "Log the version, cipher and certificate of each outbound TLS handshake, and the \
+             reason when one fails.",
         ),
     Directive::new("auth-username", DOMAIN, TEXT).example("auth-username customer-7").doc(
-        "User name for SMTP authentication towards the receiving server, usually a relay. One \
-              of this and auth-password has to be non-empty for authentication to take place, by \
-              CRAM-MD5, PLAIN or LOGIN as offered. An empty string clears an inherited value.",
+        "User name for SMTP authentication to the receiving server, usually a relay. Convoy \
+         authenticates if this or auth-password is non-empty, using CRAM-MD5, PLAIN or LOGIN as \
+         offered by the server. An empty string clears an inherited value.",
     ),
     Directive::new("auth-password", DOMAIN, TEXT).example("auth-password s3cret").doc(
-        "Password for SMTP authentication towards the receiving server. It cannot contain a \
-              number sign, which begins a comment. It is never logged or shown.",
+        "Password for SMTP authentication to the receiving server. It cannot contain a number \
+         sign, which begins a comment. It is never logged or shown.",
     ),
     Directive::new("use-unencrypted-plain-auth", DOMAIN, BOOLEAN)
         .default("no")
         .example("use-unencrypted-plain-auth no")
         .doc(
-            "Send the password by PLAIN or LOGIN even on a connection without TLS, where anybody \
-              on the way can read it. CRAM-MD5 does not need it.",
+            "Send the password with PLAIN or LOGIN even on a connection without TLS, where \
+             anyone on the network path can read it. CRAM-MD5 does not need this setting.",
         ),
 ];

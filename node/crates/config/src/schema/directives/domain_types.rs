@@ -1,4 +1,4 @@
-//! `<domain>`: settings of delivery methods other than SMTP.
+//! Directives of `<domain>` for delivery methods other than SMTP.
 
 use super::shorthand::{BOOLEAN, DOMAIN, FILE, SPARKPOST, WORD};
 use crate::schema::directive::{Arg, Directive, Kind};
@@ -10,8 +10,8 @@ pub(super) const TABLE: &[Directive] = &[
         .since("5.0")
         .example("discard-as-bounce yes")
         .doc(
-            "Under type discard, count every recipient as bounced instead of delivered: \
-              accounting records are of type b.",
+            "With type discard, count every recipient as bounced instead of delivered, and write \
+             accounting records of type b.",
         ),
     Directive::new(
         "file-format",
@@ -25,33 +25,34 @@ pub(super) const TABLE: &[Directive] = &[
     .since("3.0")
     .example("file-format append-mbox")
     .doc(
-        "Under type file, how messages are written: each to a new file as it is, each to a \
-              new file with its envelope in leading lines as pickup directories take it, or \
-              appended to one mbox file.",
+        "With type file, how messages are written: newfile-plain writes each message unchanged \
+         to a new file; newfile-pickup writes each to a new file, preceded by envelope lines in \
+         the format of pickup directories; append-mbox appends all messages to one mbox file.",
     ),
     Directive::new("file-destination", DOMAIN, &[Arg::required("DESTINATION", Kind::Rest)])
         .since("3.0")
         .example("file-destination /var/mail/filed/$user.mbox")
         .doc(
-            "Under type file, the directory for new files or the file to append to. In it $from, \
-              $to, $user (up to a plus sign), $domain, $envid, $bodytype, and the time of \
-              reception as $ctime, $timet, $rfctime and $isodate are replaced by what they say of \
-              the message; what would lead out of the directory is made harmless.",
+            "With type file, the directory for new files or the file to append to. These message \
+             variables are expanded: $from, $to, $user (up to a plus sign), $domain, $envid, \
+             $bodytype, and the time of reception as $ctime, $timet, $rfctime and $isodate. \
+             Values are sanitised so that the path cannot leave the directory.",
         ),
     Directive::new("command", DOMAIN, &[Arg::required("COMMAND", Kind::Rest)])
         .since("3.0")
         .example("command \"/usr/local/bin/receive --to $to $from\"")
         .doc(
-            "Under type pipe, the program that is started for each recipient with the message on \
-              its standard input, lines ending in LF, and its arguments. It runs as the user of \
-              mtad, without a shell: blanks separate words, double quotes keep them together, a \
-              backslash takes the meaning from a blank, quote, dollar sign or backslash. The names \
-              with a dollar sign that file-destination has are replaced within their word, \
-              whatever they hold; a message bounces whose value would begin a word with a dash, \
-              which the program could take for an option, or has .. between slashes. Exit code 0 \
-              is delivery; 64 to 70, 72, 73 and 76 to 78 of sysexits.h bounce; all others, and \
-              signals, try again later. As many run at a time as max-smtp-out allows. One that \
-              takes longer than smtp-data-termination-timeout is killed with all that it started.",
+            "With type pipe, the program to run for each recipient, and its arguments. It \
+             receives the message on standard input, with lines ending in LF. It runs as the \
+             same user as mtad and without a shell: spaces separate words, double quotes group \
+             them, and a backslash escapes a space, quote, dollar sign or backslash. The \
+             variables of file-destination are expanded within their word and never split it. A \
+             message bounces if a value would make a word begin with a dash, which the program \
+             could mistake for an option, or has .. between slashes. Exit code 0 means \
+             delivered; the sysexits.h codes 64 to 70, 72, 73 and 76 to 78 bounce the recipient; \
+             any other code, or a signal, causes a later retry. max-smtp-out limits the number \
+             of concurrent processes. A process that runs longer than \
+             smtp-data-termination-timeout is killed together with its child processes.",
         ),
     Directive::new("macro-variables-preserve-case", DOMAIN, BOOLEAN)
         .default("no")
@@ -65,19 +66,20 @@ pub(super) const TABLE: &[Directive] = &[
         .since("5.0")
         .example("http-delivery-url https://hooks.example.com/mail")
         .doc(
-            "Under type http-delivery, the address to which messages are posted as JSON, one post \
-              for each recipient. An answer from 200 to 299 is delivery, 413 and 422 bounce, and \
-              all others, or none, try again later. The server of an https address must prove its \
-              name by an authority of smtp-tls-ca-file, or of the system. connect-timeout and \
-              smtp-data-termination-timeout say how long it is waited for.",
+            "With type http-delivery, the URL to which messages are posted as JSON, one request \
+             per recipient. A status from 200 to 299 means delivered; 413 and 422 bounce the \
+             recipient; any other status, or no response, causes a later retry. For an https \
+             URL, the server's certificate must be valid for its name and issued by a CA in \
+             smtp-tls-ca-file or one that the system trusts. The timeouts are connect-timeout \
+             and smtp-data-termination-timeout.",
         ),
     Directive::new("http-delivery-extra-headers", DOMAIN, FILE)
         .since("5.0")
         .example("http-delivery-extra-headers /etc/convoy/http-headers")
         .doc(
-            "Under type http-delivery, a file of further HTTP headers, one `Name: value` on each \
-              line. They take the place of those that Convoy would send, like Content-Type. The \
-              file is read for each post.",
+            "With type http-delivery, a file of additional HTTP headers, one `Name: value` per \
+             line. They override the headers that Convoy would send, such as Content-Type. The \
+             file is read for each request.",
         ),
     Directive::new("add-x-msys-api-header", DOMAIN, BOOLEAN)
         .default("no")
@@ -85,18 +87,18 @@ pub(super) const TABLE: &[Directive] = &[
         .since("5.0")
         .example("add-x-msys-api-header yes")
         .doc(
-            "Was the choice to add the header by which SparkPost takes options, with the job \
-              identifier as its campaign.",
+            "In PowerMTA, added the header that passes options to SparkPost, with the job \
+             identifier as the campaign.",
         ),
     Directive::new("sparkpost-sandbox", DOMAIN, BOOLEAN)
         .default("no")
         .moot(SPARKPOST)
         .since("5.0")
         .example("sparkpost-sandbox no")
-        .doc("Was the choice to use SparkPost's sandbox."),
+        .doc("In PowerMTA, selected SparkPost's sandbox."),
     Directive::new("sparkpost-ip-pool", DOMAIN, WORD)
         .moot(SPARKPOST)
         .since("5.0")
         .example("sparkpost-ip-pool marketing")
-        .doc("Was the pool of addresses from which SparkPost sends."),
+        .doc("In PowerMTA, selected the pool of IP addresses from which SparkPost sends."),
 ];

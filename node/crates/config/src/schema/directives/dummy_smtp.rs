@@ -1,4 +1,5 @@
-//! Top level: a second SMTP port that throws all mail away, for rehearsals under load.
+//! Top-level directives of the dummy SMTP service, a sink that discards all mail and is used for
+//! load tests.
 
 use super::shorthand::{ADDRESS, BOOLEAN, FILE, GLOBAL, PORT, WORD};
 use crate::schema::directive::{Arg, Directive, Kind};
@@ -9,22 +10,24 @@ pub(super) const TABLE: &[Directive] = &[
         .node_local()
         .since("3.0")
         .example("dummy-smtp-ip 127.0.0.1")
-        .doc("Address of the dummy service. Without one it can be reached from this machine alone."),
+        .doc("Address on which the dummy service listens. By default it is reachable only from \
+             this host."),
     Directive::new("dummy-smtp-port", GLOBAL, PORT)
         .node_local()
         .default("0")
         .since("3.0")
         .example("dummy-smtp-port 2525")
         .doc(
-            "Port of the dummy service, which takes mail like a receiving server and throws it \
-             away; 0 switches it off.",
+            "Port of the dummy service, an SMTP sink that accepts mail like a receiving server \
+             and discards it. 0 disables the service.",
         ),
     Directive::new("dummy-smtp-await-slot", GLOBAL, BOOLEAN)
         .default("no")
         .example("dummy-smtp-await-slot no")
         .doc(
-            "Let clients of the dummy service wait for a free connection instead of answering 421. \
-             It has as many as total-max-smtp-in says, and takes none from the real listeners.",
+            "Make clients of the dummy service wait for a free connection slot instead of \
+             replying 421. The service allows total-max-smtp-in connections, counted separately \
+             from those of the real listeners.",
         ),
     Directive::new("dummy-smtp-has-chunking", GLOBAL, BOOLEAN)
         .default("no")
@@ -41,7 +44,8 @@ pub(super) const TABLE: &[Directive] = &[
     Directive::new("dummy-smtp-has-mailmerge", GLOBAL, BOOLEAN)
         .default("no")
         .example("dummy-smtp-has-mailmerge no")
-        .doc("Offer the mail merge commands in the dummy service. In no guide."),
+        .doc("Offer the mail merge commands in the dummy service. Not documented in any PowerMTA \
+             guide."),
     Directive::new(
         "dummy-smtp-latency",
         GLOBAL,
@@ -49,26 +53,29 @@ pub(super) const TABLE: &[Directive] = &[
     )
     .default("0")
     .example("dummy-smtp-latency 100")
-    .doc("How long the dummy service waits before it answers, once for commands sent together."),
+    .doc("How long the dummy service waits before it replies. Pipelined commands share a single \
+         delay."),
     Directive::new("dummy-smtp-update-stats", GLOBAL, BOOLEAN)
         .default("yes")
         .example("dummy-smtp-update-stats yes")
-        .doc("Count what the dummy service accepts in the statistics of received mail."),
+        .doc("Include the mail that the dummy service accepts in the statistics of received mail."),
     Directive::new("dummy-smtp-blacklist", GLOBAL, FILE)
         .overridable()
         .example("dummy-smtp-blacklist /etc/convoy/refused")
         .doc(
-            "File of replies with which the dummy service refuses mail, one a line: \
-             random_bounce:550 5.1.1 no such user. Without it there are some built in. In no guide.",
+            "File of replies with which the dummy service rejects mail, one per line, for \
+             example random_bounce:550 5.1.1 no such user. Without it, built-in replies are \
+             used. Not documented in any PowerMTA guide.",
         ),
     Directive::new("dummy-smtp-log-blacklist", GLOBAL, BOOLEAN)
         .default("no")
         .example("dummy-smtp-log-blacklist no")
-        .doc("Log what the dummy service refuses. In no guide."),
+        .doc("Log the mail that the dummy service rejects. Not documented in any PowerMTA guide."),
     Directive::new("dummy-smtp-blacklist-bounce-method", GLOBAL, WORD)
         .default("random")
         .example("dummy-smtp-blacklist-bounce-method random")
-        .doc("How the dummy service chooses what to refuse: by chance. In no guide."),
+        .doc("How the dummy service chooses the mail to reject; the only method is random. Not \
+             documented in any PowerMTA guide."),
     Directive::new(
         "dummy-smtp-blacklist-bounce-percent",
         GLOBAL,
@@ -76,5 +83,6 @@ pub(super) const TABLE: &[Directive] = &[
     )
     .default("0")
     .example("dummy-smtp-blacklist-bounce-percent 5")
-    .doc("What share of messages the dummy service refuses. In no guide."),
+    .doc("Percentage of messages that the dummy service rejects. Not documented in any PowerMTA \
+         guide."),
 ];

@@ -1,4 +1,4 @@
-//! Top level: the web monitor.
+//! Top-level directives of the web monitor.
 
 use super::shorthand::{
     BOOLEAN, CIPHERS, COUNT, DH_BITS, FILE, GLOBAL, NO_DHE, OLD_TLS, PORT, STRONG_CIPHERS, SUITES,
@@ -14,8 +14,9 @@ pub(super) const TABLE: &[Directive] = &[
         .since("3.0")
         .example("http-mgmt-port 8080")
         .doc(
-            "Port of the web monitor; 0 switches it off. It is opened only when http-access or \
-             http-api-key lets somebody read, and on loopback alone when nobody else may.",
+            "Port of the web monitor; 0 disables it. The port is opened only if http-access or \
+             http-api-key grants access to some client, and only on loopback if no remote client \
+             has access.",
         ),
     Directive::new(
         "http-access",
@@ -32,47 +33,50 @@ pub(super) const TABLE: &[Directive] = &[
     .since("3.0")
     .example("http-access 127.0.0.1 monitor")
     .doc(
-        "What clients of a network may do in the web monitor: nothing, read, or with operator and \
-         admin also pause, resume, try and delete queues. The first line that fits a client \
-         counts, and whoever none fits is refused. The monitor has no logs and edits no \
-         configuration, so that monitor,deny-logs is as monitor, and admin as operator.",
+        "Access level of a network's clients in the web monitor: none denies access, monitor \
+         allows reading, and operator and admin also allow pausing, resuming, retrying and \
+         deleting queues. The first line that matches a client applies, and a client that \
+         matches no line is denied. The monitor neither shows logs nor edits the configuration, \
+         so monitor,deny-logs is equivalent to monitor, and admin to operator.",
     ),
     Directive::new("http-mgmt-source", GLOBAL, &[Arg::required("CIDR", Kind::Network)])
         .repeated()
         .since("3.0")
         .example("http-mgmt-source 127.0.0.1/32")
         .doc(
-            "Old way to let clients of a network read the web monitor. Lines of http-access and \
-             no-http-mgmt-source come before it, wherever they stand.",
+            "Legacy way to give a network's clients read access to the web monitor. http-access \
+             and no-http-mgmt-source take precedence, regardless of their position in the file.",
         ),
     Directive::new("no-http-mgmt-source", GLOBAL, &[Arg::required("CIDR", Kind::Network)])
         .repeated()
         .since("3.0")
         .example("no-http-mgmt-source 10.0.0.0/8")
-        .doc("Networks whose clients no line of http-mgmt-source lets read the web monitor."),
+        .doc("Networks that are excluded from the read access that http-mgmt-source grants to the \
+             web monitor."),
     Directive::new("http-api-key", GLOBAL, WORD)
         .repeated()
         .since("5.0")
         .example("http-api-key 0123456789abcdef0123456789abcdef")
         .doc(
-            "A key of 32 to 128 letters, digits and underscores; a request with it in the \
-             X-API-Key header may read the web monitor, and give it commands, from anywhere.",
+            "A key of 32 to 128 letters, digits and underscores. A request with this key in the \
+             X-API-Key header may read the web monitor and send it commands, from any address.",
         ),
     Directive::new("http-csrf-protection", GLOBAL, BOOLEAN)
         .default("yes")
         .since("5.0")
         .example("http-csrf-protection yes")
         .doc(
-            "Take commands in the web monitor only with the token that its pages have, or with an \
-             http-api-key, so that no other web site can have a browser give one.",
+            "Accept commands in the web monitor only with the CSRF token from its pages or with \
+             an http-api-key, so that another web site cannot make a browser send a command.",
         ),
     Directive::new("http-redirect-to-https", GLOBAL, BOOLEAN)
         .default("yes")
         .example("http-redirect-to-https no")
         .doc(
-            "Send clients that come to the web monitor in clear to HTTPS, which the same port \
-             serves with smtp-server-tls-certificate. Without a certificate there is no HTTPS, and \
-             everybody is served in clear. Version 4.5 had it off by default.",
+            "Redirect plain HTTP clients of the web monitor to HTTPS, which is served on the \
+             same port with smtp-server-tls-certificate. Without a certificate there is no \
+             HTTPS, and all clients are served over plain HTTP. In PowerMTA 4.5 it was off by \
+             default.",
         ),
     Directive::new(
         "http-strict-transport-security-max-age",
@@ -82,25 +86,27 @@ pub(super) const TABLE: &[Directive] = &[
     .default("0")
     .since("5.0")
     .example("http-strict-transport-security-max-age 31536000")
-    .doc("How many seconds browsers that came by HTTPS are told to come by it only."),
+    .doc("The max-age of the Strict-Transport-Security header: for how many seconds a browser \
+         that connected over HTTPS must use only HTTPS."),
     Directive::new("http-tls-allow-sslv3", GLOBAL, BOOLEAN)
         .default("no")
         .since("5.0")
         .moot(OLD_TLS)
         .example("http-tls-allow-sslv3 no")
-        .doc("Was the switch for SSL 3.0 in the web monitor; later guides refuse it."),
+        .doc("In PowerMTA, allowed SSL 3.0 in the web monitor; later versions of its guide reject \
+             the directive."),
     Directive::new("http-tls-allow-tlsv1", GLOBAL, BOOLEAN)
         .default("no")
         .since("5.0")
         .moot(OLD_TLS)
         .example("http-tls-allow-tlsv1 no")
-        .doc("Was the switch for TLS 1.0 in the web monitor."),
+        .doc("In PowerMTA, allowed TLS 1.0 in the web monitor."),
     Directive::new("http-tls-allow-tlsv1.1", GLOBAL, BOOLEAN)
         .default("no")
         .since("5.0")
         .moot(OLD_TLS)
         .example("http-tls-allow-tlsv1.1 no")
-        .doc("Was the switch for TLS 1.1 in the web monitor."),
+        .doc("In PowerMTA, allowed TLS 1.1 in the web monitor."),
     Directive::new("http-tls-allow-tlsv1.2", GLOBAL, BOOLEAN)
         .default("yes")
         .since("5.0")
@@ -120,49 +126,53 @@ pub(super) const TABLE: &[Directive] = &[
         .default(SUITES)
         .since("5.0r5")
         .example("http-tls-tlsv1.3-ciphersuites TLS_AES_256_GCM_SHA384")
-        .doc("TLS 1.3 suites of the web monitor, separated by colons."),
+        .doc("TLS 1.3 cipher suites of the web monitor, separated by colons."),
     Directive::new("http-tls-dh-key-length", GLOBAL, DH_BITS)
         .default("1024")
         .since("5.0r5")
         .moot(NO_DHE)
         .example("http-tls-dh-key-length 2048")
-        .doc("Was the length in bits of the Diffie-Hellman parameters in the web monitor."),
+        .doc("In PowerMTA, set the length in bits of the Diffie-Hellman parameters in the web \
+             monitor."),
     Directive::new("http-tls-ca-file", GLOBAL, FILE)
         .overridable()
         .since("5.0")
         .example("http-tls-ca-file /etc/convoy/admins-ca.pem")
         .doc(
-            "Certificate authorities by which certificates of the web monitor's clients are \
-             verified. A client need not show one; if it does, and the certificate does not \
-             verify, the connection is closed. What clients may do http-access says.",
+            "CA certificates used to verify the certificates of the web monitor's clients. A \
+             client certificate is optional, but if a client presents one that fails \
+             verification, the connection is closed. Permissions are still determined by \
+             http-access.",
         ),
     Directive::new("http-log-tls", GLOBAL, BOOLEAN)
         .default("no")
         .since("5.0")
         .example("http-log-tls no")
         .doc(
-            "Log version and cipher of each TLS handshake of the web monitor, and why one failed.",
+            "Log the version and cipher of each TLS handshake of the web monitor, and the reason \
+             when one fails.",
         ),
     Directive::new("http-log-data", GLOBAL, BOOLEAN)
         .default("no")
         .since("5.0")
         .example("http-log-data no")
         .doc(
-            "Log what is posted to the web monitor and what it answers, 64 KiB of each at most. It \
-             makes large logs.",
+            "Log the data that is posted to the web monitor and its responses, up to 64 KiB of \
+             each. This produces large logs.",
         ),
     Directive::new("http-log-requests", GLOBAL, BOOLEAN)
         .default("no")
         .since("5.0")
         .example("http-log-requests yes")
-        .doc("Log who asks the web monitor for what, and the status of the answer."),
+        .doc("Log each request to the web monitor: the client, the requested resource and the \
+             response status."),
     Directive::new("http-default-max-items", GLOBAL, COUNT)
         .default("10")
         .since("5.0")
         .example("http-default-max-items 25")
         .doc(
-            "How many rows tables of the web monitor have where a request does not say maxitems. \
-             There are 1000 at most, which 0 stands for.",
+            "Number of rows in the web monitor's tables when a request has no maxitems \
+             parameter. The maximum is 1000; 0 selects the maximum.",
         ),
     Directive::new(
         "http-default-sort-order",
@@ -173,7 +183,7 @@ pub(super) const TABLE: &[Directive] = &[
     .since("5.0")
     .example("http-default-sort-order rcpt")
     .doc(
-        "By what tables of the web monitor are sorted where a request does not say sort: most \
-         recipients first, by name, or most bytes first.",
+        "Sort order of the web monitor's tables when a request has no sort parameter: rcpt puts \
+         the most recipients first, name sorts by name, and size puts the most bytes first.",
     ),
 ];

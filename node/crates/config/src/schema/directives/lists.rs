@@ -1,4 +1,5 @@
-//! Lists that other sections name: addresses, patterns, rewriting, rollups, cached domains.
+//! Directives of the list sections: addresses, patterns, rewriting, MX rollups and precached
+//! domains.
 
 use super::shorthand::{
     ADDRESS_LIST, COUNT, DNS, FILE, PATTERN, PATTERN_LIST, REWRITE_LIST, ROLLUP_LIST,
@@ -6,7 +7,7 @@ use super::shorthand::{
 };
 use crate::schema::directive::{Arg, Directive, Kind};
 
-/// Lines of the lists.
+/// The directives of all list sections.
 pub(super) const TABLE: &[Directive] = &[
     Directive::new(
         "address",
@@ -16,25 +17,25 @@ pub(super) const TABLE: &[Directive] = &[
     .repeated()
     .example("address /^bounce-/")
     .doc(
-        "An address, a local part for every domain, or an expression that is looked for in \
-              addresses, that belongs to the list. The last two name no domain: a processor gets \
-              such mail from strangers only where relay-domain lets it in.",
+        "Add an entry to the list: an address, a local part (which matches in every domain), or \
+         a regular expression that is matched against addresses. Local parts and regular \
+         expressions name no domain, so a processor receives such mail from untrusted clients \
+         only if relay-domain allows it.",
     ),
     Directive::new("address-file", ADDRESS_LIST, FILE)
         .repeated()
         .since("5.0")
         .example("address-file /etc/convoy/unsubscribed")
         .doc(
-            "File with an address or a local part on each line; lines that begin with # are \
-              comments. A local part belongs to the list in every domain, and gets mail from \
-              strangers only where relay-domain lets it in. The file is a part of the \
-              configuration, like one that is included: it is read at start and reload, and \
-              pushed to all nodes.",
+            "File with one address or local part per line; lines that begin with # are comments. \
+             A local part matches in every domain, but receives mail from untrusted clients only \
+             if relay-domain allows it. Like an included file, the file is part of the \
+             configuration: it is read at startup and on reload, and pushed to all nodes.",
         ),
     Directive::new("domain", ADDRESS_LIST, PATTERN)
         .repeated()
         .example("domain bounces.example.com")
-        .doc("A domain, all of whose addresses belong to the list; macros may be used."),
+        .doc("Add all addresses of a domain to the list. Domain macros may be used."),
     Directive::new(
         "header",
         PATTERN_LIST,
@@ -47,11 +48,11 @@ pub(super) const TABLE: &[Directive] = &[
     .repeated()
     .example("header X-Stream /^\\s*bulk/ virtual-mta=news")
     .doc(
-        "Decide by the first header of this name. All that stands behind its colon is looked \
-              at, the blank there and folded lines included. The result is virtual-mta=NAME for a \
-              virtual MTA or pool, call-to:PATTERN-LIST to let another list decide, or \
-              <pattern-list>: then the lines up to the closing tag decide. recipient-priority=N \
-              has no effect: queue-priority says which queue comes first.",
+        "Match the first header with this name. The regular expression is applied to everything \
+         after the colon, including the leading space and folded lines. The result is \
+         virtual-mta=NAME to select a virtual MTA or pool, call-to:PATTERN-LIST to continue with \
+         another list, or <pattern-list> to continue with the nested lines up to the closing \
+         tag. recipient-priority=N has no effect; use queue-priority to order queues.",
     ),
     Directive::new(
         "mail-from",
@@ -61,8 +62,8 @@ pub(super) const TABLE: &[Directive] = &[
     .repeated()
     .example("mail-from /@news\\.example\\.com$/ virtual-mta=news")
     .doc(
-        "Decide by the envelope sender, without angle brackets; the empty sender is an empty \
-              text. Results are those of header.",
+        "Match the envelope sender, without angle brackets; the null sender is the empty string. \
+         The possible results are the same as for the header directive.",
     ),
     Directive::new(
         "rcpt-to",
@@ -72,13 +73,15 @@ pub(super) const TABLE: &[Directive] = &[
     .repeated()
     .example("rcpt-to /@yahoo\\.example$/ virtual-mta=other")
     .doc(
-        "Decide by an envelope recipient; the first recipient for whom the list has a virtual MTA \
-              decides for the whole message. Results are those of header.",
+        "Match the envelope recipients. The first recipient for which the list selects a virtual \
+         MTA decides for the whole message. The possible results are the same as for the header \
+         directive.",
     ),
     Directive::new("*", PATTERN_LIST, &[Arg::required("RESULT", Kind::Special)])
         .repeated()
         .example("* virtual-mta=other")
-        .doc("Decide for all messages that no line above fits. Results are those of header."),
+        .doc("Match every message that no earlier line matched. The possible results are the same \
+             as for the header directive."),
     Directive::new(
         "reply",
         SMTP_PATTERN_LIST,
@@ -90,11 +93,12 @@ pub(super) const TABLE: &[Directive] = &[
     .repeated()
     .example("reply /too many connections/ mode=backoff,backoff-to-normal-after=1h")
     .doc(
-        "What to do upon a reply that matches: mode=normal or mode=backoff with \
-              backoff-to-normal-after=TIME, skip-mx, bounce-queue, bounce-rcpt for 4xx replies to \
-              RCPT, disable-source-ip with reenable-after=TIME, defer-queue. Both modes together, \
-              or skip-mx with bounce-queue, are not allowed. Every reply is looked at, good ones \
-              included: its code, a blank, and its text, with the lines joined by blanks.",
+        "Actions to take when an SMTP reply matches: mode=normal, mode=backoff (with \
+         backoff-to-normal-after=TIME), skip-mx, bounce-queue, bounce-rcpt (for 4xx replies to \
+         RCPT), disable-source-ip (with reenable-after=TIME) and defer-queue. The two modes \
+         cannot be combined, nor can skip-mx and bounce-queue. Every reply is matched, including \
+         successful ones, in the form of its code, a space and its text, with multiple lines \
+         joined by spaces.",
     ),
     Directive::new(
         "mx",
@@ -108,12 +112,12 @@ pub(super) const TABLE: &[Directive] = &[
     .repeated()
     .example("mx *.mx.yahoo.example yahoo.rollup")
     .doc(
-        "Put mail for domains with this mail exchanger into one queue, whose settings are those of \
-              the domain section of that name. Only exchangers of lowest preference count: all \
-              that are named without an asterisk have to be among them, and a pattern has to fit \
-              all others. Each message goes to the exchangers of its own domain, unless the \
-              rollup has smtp-hosts. With rollup-by-ip, hosts that have an address in common \
-              share connections, whatever their names.",
+        "Put mail for domains that have this MX host into one queue, which takes its settings \
+         from the domain section with the rollup's name. Only the MX hosts with the lowest \
+         preference value are considered: they must include every host that is listed without an \
+         asterisk, and each of the others must match a pattern. Each message is still sent to \
+         the MX hosts of its own domain, unless the rollup has smtp-hosts. With rollup-by-ip, \
+         hosts that have an IP address in common share connections, regardless of their names.",
     ),
     Directive::new(
         "mail-from",
@@ -124,10 +128,10 @@ pub(super) const TABLE: &[Directive] = &[
     .since("5.0")
     .example("mail-from *@old.example.com *@new.example.com")
     .doc(
-        "Rewrite an envelope sender. Both sides are USER@DOMAIN, *@DOMAIN, USER@* or <>, the empty \
-              sender; FROM may be *@*, which is every sender but the empty one. What an asterisk \
-              of FROM stands for is kept by one in TO. The first line that fits counts, also when \
-              it changes nothing.",
+        "Rewrite the envelope sender. Each side is USER@DOMAIN, *@DOMAIN, USER@* or <> (the null \
+         sender); FROM may also be *@*, which matches every sender except the null sender. An \
+         asterisk in TO keeps the part that the asterisk in FROM matched. The first matching \
+         line applies, even if it changes nothing.",
     ),
     Directive::new(
         "from-domain",
@@ -138,29 +142,31 @@ pub(super) const TABLE: &[Directive] = &[
     .since("5.0")
     .example("from-domain old.example.com new.example.com")
     .doc(
-        "Rewrite the domain of the addresses in the From header; the first line that fits counts. \
-              The node signs the new one. A signature that the message came with holds no more.",
+        "Rewrite the domain of the addresses in the From header; the first matching line \
+         applies. The node signs the rewritten header. A DKIM signature that the message arrived \
+         with becomes invalid.",
     ),
     Directive::new("precached-domains-file", DNS, FILE)
         .since("5.0")
         .example("precached-domains-file /etc/convoy/hot-domains")
         .doc(
-            "File with a domain on each line whose mail exchangers, and their addresses, are kept \
-              in the cache; lines that begin with # are comments. The file is a part of the \
-              configuration, like one that is included. Look-ups with DNSSEC, for use-dane, have a \
-              cache of their own.",
+            "File that lists, one per line, the domains whose MX records and MX host addresses \
+             are kept in the DNS cache; lines that begin with # are comments. Like an included \
+             file, the file is part of the configuration. DNSSEC lookups for use-dane have a \
+             separate cache.",
         ),
     Directive::new("precached-refresh-interval", DNS, TIME)
         .default("5m")
         .since("5.0")
         .example("precached-refresh-interval 5m")
         .doc(
-            "How often the records of those domains are looked up again, at most every ten \
-              seconds. Name servers are asked for what is too old by then.",
+            "How often the records of precached domains are refreshed; the shortest effective \
+             interval is ten seconds. Name servers are queried only for the records that are \
+             stale by then.",
         ),
     Directive::new("precached-max-domains", DNS, COUNT)
         .default("500")
         .since("5.0")
         .example("precached-max-domains 500")
-        .doc("How many domains are kept at most."),
+        .doc("Maximum number of precached domains."),
 ];

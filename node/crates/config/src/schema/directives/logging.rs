@@ -1,4 +1,4 @@
-//! Top level: the log file.
+//! Top-level directives for the log file.
 
 use super::shorthand::{BOOLEAN, COUNT, FILE, GLOBAL};
 use crate::schema::directive::Directive;
@@ -10,16 +10,17 @@ pub(super) const TABLE: &[Directive] = &[
         .since("3.0")
         .example("log-file /var/log/convoy/log")
         .doc(
-            "The log file. PowerMTA does not start without one; Convoy then logs to standard \
-              error.",
+            "Path of the log file. PowerMTA does not start without one; Convoy logs to standard \
+             error instead.",
         ),
     Directive::new("log-rotate", GLOBAL, COUNT)
         .node_local()
         .default("8")
         .example("log-rotate 14")
         .doc(
-            "How many old log files are kept, named with a number behind the name; older ones are \
-              deleted. 0 does not rotate. PowerMTA counts the current file, too.",
+            "Number of old log files to keep. They are named with a numeric suffix, and older \
+             ones are deleted. 0 disables rotation. PowerMTA includes the current file in this \
+             number.",
         ),
     Directive::new("log-auto-rotation", GLOBAL, BOOLEAN)
         .node_local()
@@ -31,7 +32,7 @@ pub(super) const TABLE: &[Directive] = &[
         .default("no")
         .example("log-file-world-readable no")
         .doc(
-            "Create log files that every user of the machine may read. With no, the owner and the \
-              group may.",
+            "Create log files that every user on the host can read. With no, only the owner and \
+             the group can read them.",
         ),
 ];

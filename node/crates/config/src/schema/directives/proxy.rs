@@ -1,19 +1,19 @@
-//! Sending through proxies, and keys from a vault.
+//! Directives for sending through proxies, and for keys in a vault.
 
 use super::shorthand::{LIST, NO_VAULT, PROXY, PROXY_VERSION, TIME, VAULT, VMTA, WORD};
 use crate::schema::directive::{Arg, Directive, Kind, Scope};
 
-/// Proxies and the lines of `<proxy NAME>`.
+/// The directives that select proxies, and those of `<proxy NAME>`.
 pub(super) const TABLE: &[Directive] = &[
     Directive::new("use-proxy", &[Scope::Global, Scope::VirtualMta], LIST)
         .since("5.0")
         .example("use-proxy egress-1,egress-2")
         .doc(
-            "Proxies through which mail is sent: the first one, and the next one of the list while \
-              those before it take no connection. When none does, mail waits; it never goes out \
-              without a proxy. The proxy is connected to from an address of smtp-source-host, by a \
-              node that has one. At the top level it holds for every virtual MTA that does not say \
-              otherwise; \"\" sends without a proxy.",
+            "Proxies through which mail is sent. The first one is used, with failover to the \
+             next while those before it refuse connections. If none is reachable, mail waits; it \
+             is never sent without a proxy. The connection to the proxy is made from an \
+             smtp-source-host address, by a node that has one. At the top level, the setting \
+             applies to every virtual MTA that does not override it; \"\" sends without a proxy.",
         ),
     Directive::new(
         "smtp-proxy-source-host",
@@ -29,12 +29,12 @@ pub(super) const TABLE: &[Directive] = &[
     .since("5.0r8")
     .example("smtp-proxy-source-host 10.0.0.7 10.0.0.1:5000 192.0.2.7 news.example.com")
     .doc(
-        "A source address that a proxy has: the local address from which the proxy is connected \
-              to, where the proxy listens, the address from which it connects to receivers, and \
-              the name for EHLO that belongs to it. Several are used in turn, and one whose proxy \
-              takes no connection is passed over. In a cluster any node uses it, from another \
-              address if it does not have the local one. smtp-source-host and use-proxy have no \
-              effect beside it.",
+        "A source address on a proxy. The arguments are the local address from which Convoy \
+         connects to the proxy, the address on which the proxy listens, the address from which \
+         the proxy connects to receivers, and the EHLO name for that address. Multiple entries \
+         are used round-robin, and an entry whose proxy refuses connections is skipped. In a \
+         cluster any node can use the entry; a node that lacks the local address connects from \
+         another one. smtp-source-host and use-proxy have no effect when this directive is set.",
     ),
     Directive::new("proxy-protocol", VMTA, PROXY_VERSION)
         .default("1")
@@ -44,7 +44,7 @@ pub(super) const TABLE: &[Directive] = &[
     Directive::new("server", PROXY, &[Arg::required("HOST:PORT", Kind::Word)])
         .since("5.0r5")
         .example("server proxy.example.com:5000")
-        .doc("Where the proxy listens."),
+        .doc("Host and port on which the proxy listens."),
     Directive::new(
         "client",
         PROXY,
@@ -54,9 +54,9 @@ pub(super) const TABLE: &[Directive] = &[
     .since("5.0r5")
     .example("client 192.0.2.7 news.example.com")
     .doc(
-        "Address from which the proxy connects to receiving servers, and the name for EHLO that \
-              belongs to it. Several are used in turn. Limits per source address, and the field \
-              dlvSourceIp of accounting, are about this address.",
+        "Address from which the proxy connects to receiving servers, and the EHLO name for that \
+         address. Multiple entries are used round-robin. Limits per source address and the \
+         accounting field dlvSourceIp refer to this address.",
     ),
     Directive::new("protocol-version", PROXY, PROXY_VERSION)
         .default("1")
@@ -65,22 +65,22 @@ pub(super) const TABLE: &[Directive] = &[
         .doc("Version of the PROXY protocol that the proxy expects."),
 ];
 
-/// Lines of `<vault>`.
+/// Directives of `<vault>`.
 pub(super) const VAULT_LINES: &[Directive] = &[
     Directive::new("server-url", VAULT, WORD)
         .moot(NO_VAULT)
         .since("5.0r5")
         .example("server-url https://vault.example.com:8200")
-        .doc("Was where the HashiCorp Vault server is."),
+        .doc("In PowerMTA, the URL of the HashiCorp Vault server."),
     Directive::new("access-token", VAULT, WORD)
         .moot(NO_VAULT)
         .since("5.0r5")
         .example("access-token s.0123456789")
-        .doc("Was the token that gives access to the keys."),
+        .doc("In PowerMTA, the token that gave access to the keys in the vault."),
     Directive::new("cache-ttl", VAULT, TIME)
         .default("24h")
         .moot(NO_VAULT)
         .since("5.0r5")
         .example("cache-ttl 24h")
-        .doc("Was how long a key is kept before it is fetched again."),
+        .doc("In PowerMTA, how long a key from the vault was cached before being fetched again."),
 ];

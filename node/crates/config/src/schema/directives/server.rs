@@ -1,4 +1,4 @@
-//! Top level: who this server is, which addresses and names it uses, whom it relays for.
+//! Top-level directives for the server's identity, addresses, relaying and resource limits.
 
 use super::shorthand::{
     BOOLEAN, COUNT, DOMAIN_KEY, EMAIL, FILE, GLOBAL, HOST, NAME, NETWORK_LIMIT, NO_SIGNALS,
@@ -6,7 +6,7 @@ use super::shorthand::{
 };
 use crate::schema::directive::{Arg, Directive, Kind, Scope};
 
-/// Names, addresses and notices of the server.
+/// The server's names, addresses and DSN settings.
 pub(super) const IDENTITY: &[Directive] = &[
     Directive::new("host-name", GLOBAL, HOST)
         .overridable()
@@ -14,22 +14,22 @@ pub(super) const IDENTITY: &[Directive] = &[
         .since("3.0")
         .example("host-name mail.example.com")
         .doc(
-            "Names of this server. The first one stands in greetings, EHLO, Received headers and \
-              notices; all of them are local domains, for which mail is accepted from anybody. \
-              Without it the name of the system is used.",
+            "Names of this server. The first one is used in greetings, EHLO, Received headers \
+             and DSNs. All of them are local domains, for which mail is accepted from any \
+             client. The default is the system's host name.",
         ),
     Directive::new("host-id", GLOBAL, COUNT)
         .node_local()
         .default("0")
-        .moot("message ids are different on all servers without it")
+        .moot("message ids are unique across servers without it")
         .example("host-id 3")
         .doc(
-            "Was a number that tells several servers apart in the Message-Id headers that they \
-              generate.",
+            "In PowerMTA, a number that distinguished servers in the Message-Id headers that \
+             they generated.",
         ),
     Directive::new("domain-suffix", GLOBAL, HOST).example("domain-suffix example.com").doc(
-        "What is put behind the domain of an address that has no dot, where auto-qualify-domain \
-              holds. Without it that is what stands behind the first dot of host-name.",
+        "Suffix that auto-qualify-domain appends to an address whose domain has no dot. The \
+         default is the part of host-name after the first dot.",
     ),
     Directive::new("postmaster", GLOBAL, EMAIL)
         .repeated()
@@ -37,8 +37,8 @@ pub(super) const IDENTITY: &[Directive] = &[
         .example("postmaster postmaster@example.com")
         .doc(
             "Mail for the bare recipient postmaster, without a domain, goes to the first address \
-              that is named; without one it goes to postmaster at the server's host name. PowerMTA \
-              also sends its own notices to all of them; Convoy writes those to the log.",
+             listed; by default it goes to postmaster at the server's host name. PowerMTA also \
+             mails its own alerts to all listed addresses; Convoy writes them to the log.",
         ),
     Directive::new("smtp-source-host", &[Scope::Global, Scope::VirtualMta], SOURCE_HOST)
         .overridable()
@@ -46,12 +46,13 @@ pub(super) const IDENTITY: &[Directive] = &[
         .since("3.0")
         .example("smtp-source-host 10.0.0.7 news.example.com")
         .doc(
-            "Local address from which mail is sent, and the name for EHLO that belongs to it; \
-              without the name that of the virtual MTA or the server is used. A network names all \
-              its addresses. Several are used in turn. At the top level it concerns the default \
-              virtual MTA and those without an address of their own; without any, the system \
-              chooses. In a cluster an address may exist on some nodes only: the others send from \
-              it through one of these, and an address on no node that is up is passed over.",
+            "Source address from which mail is sent, and its EHLO name; without a name, the host \
+             name of the virtual MTA or of the server is used. A network stands for all of its \
+             addresses. Multiple addresses are used round-robin. At the top level, the setting \
+             applies to the default virtual MTA and to virtual MTAs without their own address; \
+             if there is none, the operating system chooses. In a cluster an address may exist \
+             on only some nodes: the other nodes send from it through one of those, and an \
+             address that is on no running node is skipped.",
         ),
     Directive::new("name-server", GLOBAL, &[Arg::required("ADDRESS[:PORT]", Kind::Endpoint)])
         .overridable()
@@ -60,8 +61,8 @@ pub(super) const IDENTITY: &[Directive] = &[
         .since("3.0")
         .example("name-server 127.0.0.1")
         .doc(
-            "DNS server to ask, on port 53 unless another one is given. Several are used in turn. \
-              Without it the resolver configuration of the system is used.",
+            "DNS server to query; the default port is 53. Multiple servers are used round-robin. \
+             Without this directive, the system's resolver configuration is used.",
         ),
     Directive::new(
         "edns-udp-length",
@@ -72,48 +73,48 @@ pub(super) const IDENTITY: &[Directive] = &[
     .since("5.0r5")
     .example("edns-udp-length 1232")
     .doc(
-        "Size of answers to DNS queries over UDP, announced by EDNS; less than 512 is 512, and more \
-              than 2048 is 2048. Without it that is 1232, or what /etc/resolv.conf says where name \
-              servers are taken from there; PowerMTA then uses no EDNS.",
+        "Maximum size of DNS responses over UDP, advertised with EDNS. Values are clamped to the \
+         range 512 to 2048. The default is 1232, or the setting in /etc/resolv.conf if the name \
+         servers come from that file; PowerMTA does not use EDNS by default.",
     ),
     Directive::new("custom-dsn-from-header", GLOBAL, TEXT)
         .since("5.0")
         .example("custom-dsn-from-header \"Mail Delivery <mailer-daemon@mail.example.com>\"")
         .doc(
-            "Value of the From header of notices about failure, delay and delivery. Their \
-              envelope sender stays empty.",
+            "Value of the From header in failure, delay and success DSNs. Their envelope sender \
+             remains null.",
         ),
     Directive::new("dsn-failed-from-template", GLOBAL, TEXT)
         .since("5.0r5")
         .example("dsn-failed-from-template \"Mail at ${hostname} <mailer-daemon@example.com>\"")
         .doc(
-            "From header of notices of failure, with words such as ${hostname} and ${recipient} \
-              that are replaced.",
+            "From header of failure DSNs. Variables such as ${hostname} and ${recipient} are \
+             expanded.",
         ),
     Directive::new("dsn-failed-subject-template", GLOBAL, TEXT)
         .since("5.0r5")
         .example("dsn-failed-subject-template \"Not delivered: ${subject}\"")
-        .doc("Subject of notices of failure, with words that are replaced."),
+        .doc("Subject of failure DSNs. Template variables are expanded."),
     Directive::new("dsn-failed-body-template-from", GLOBAL, FILE)
         .since("5.0r5")
         .example("dsn-failed-body-template-from /etc/convoy/failed.txt")
         .doc(
-            "File with the text of notices of failure, at most 64 KiB of UTF-8. The words \
-              ${hostname}, ${originator}, ${recipient}, ${subject}, ${retryAfter}, \
-              ${bounceAfter}, ${date}, ${timeQueued} and ${response} are replaced.",
+            "File with the body text of failure DSNs, at most 64 KiB of UTF-8. The variables \
+             ${hostname}, ${originator}, ${recipient}, ${subject}, ${retryAfter}, \
+             ${bounceAfter}, ${date}, ${timeQueued} and ${response} are expanded.",
         ),
 ];
 
-/// For whom mail is accepted, and where it is forwarded to.
+/// Which recipients mail is accepted for, and where it is forwarded.
 pub(super) const RELAY: &[Directive] = &[
     Directive::new("relay-domain", GLOBAL, PATTERN)
         .repeated()
         .since("3.0")
         .example("relay-domain [*.]example.com")
         .doc(
-            "Accept mail for recipients of these domains from anybody. Local domains need not be \
-              listed. A pattern may be a domain, its sub-domains with a leading asterisk, both \
-              with [*.], or a domain macro.",
+            "Accept mail for recipients in these domains from any client. Local domains need not \
+             be listed. A pattern is a domain, a domain with a leading asterisk for its \
+             subdomains, a domain with a leading [*.] for both, or a domain macro.",
         ),
     Directive::new(
         "relay-address",
@@ -124,16 +125,16 @@ pub(super) const RELAY: &[Directive] = &[
     .since("3.0")
     .example("relay-address /^bounce-[0-9]+@example\\.com$/")
     .doc(
-        "Accept mail for this recipient, or for those whose address matches the expression, \
-              from anybody.",
+        "Accept mail from any client for this recipient, or for recipients that match the \
+         regular expression.",
     ),
     Directive::new("relay-debug", GLOBAL, BOOLEAN)
         .default("no")
         .since("5.0")
         .example("relay-debug no")
         .doc(
-            "Answer whoever may not send to a recipient with 450 instead of 550, so that no mail \
-              is lost while relaying is being set up.",
+            "Reply 450 instead of 550 when a client may not relay to a recipient, so that no \
+             mail is lost while relaying is being set up.",
         ),
     Directive::new(
         "alias",
@@ -143,11 +144,11 @@ pub(super) const RELAY: &[Directive] = &[
     .repeated()
     .example("alias info@example.com office@example.net")
     .doc(
-        "Forward mail that comes in for the first address to the others, after a virtual MTA was \
-              chosen for it. A first one without a domain is meant at all names of this host, and \
-              *@DOMAIN is everybody there who has no line. The others are not looked for among the \
-              first ones, and nobody gets a message twice. Strangers may write to the first one \
-              where relay-domain or relay-address lets them, or where it is at this host.",
+        "Forward incoming mail for the address FROM to the addresses TO, after its virtual MTA \
+         has been selected. A FROM without a domain applies to all names of this host, and \
+         *@DOMAIN matches every address in that domain that has no alias of its own. Aliases are \
+         not expanded recursively, and no address receives a message twice. Untrusted clients \
+         may send to FROM if relay-domain or relay-address allows it, or if it is at this host.",
     ),
     Directive::new(
         "domain-macro",
@@ -157,17 +158,18 @@ pub(super) const RELAY: &[Directive] = &[
     .repeated()
     .example("domain-macro webmail yahoo.example, gmail.example")
     .doc(
-        "Gives a list of domains a name, written with a dollar sign before it where a domain \
-              may stand. Macros may use other macros, and two of them joined by a dot give all \
-              combinations; a macro that uses itself is an error. The list goes on in the next \
-              line after a comma at the end of a line.",
+        "Define a name for a list of domains. The name, preceded by a dollar sign, can be used \
+         wherever a domain is allowed. Macros may use other macros, and two macros joined by a \
+         dot expand to all combinations; a recursive macro is an error. A comma at the end of a \
+         line continues the list on the next line.",
     ),
     Directive::new("invalid-virtual-mta-fallback", GLOBAL, NAME)
         .since("5.0")
         .example("invalid-virtual-mta-fallback default-pool")
         .doc(
-            "Where reject-invalid-virtual-mta is off, the virtual MTA or pool that sends messages \
-              whose own choice does not exist. Without it that is the default one.",
+            "The virtual MTA or pool for messages that select a nonexistent one, when \
+             reject-invalid-virtual-mta is off. Without this directive, the default virtual MTA \
+             is used.",
         ),
     Directive::new(
         "include-headers-from",
@@ -177,9 +179,9 @@ pub(super) const RELAY: &[Directive] = &[
     .repeated()
     .example("include-headers-from /etc/convoy/headers")
     .doc(
-        "File of headers that are inserted behind the Received headers of what is sent, at most 16 \
-              KB. Those of the server, of the virtual MTA and of its pools all apply. The file is \
-              a part of the configuration, like one that is included.",
+        "File of headers, at most 16 KB, that are inserted after the Received headers of \
+         outgoing messages. The files of the top level, the virtual MTA and its pools all apply. \
+         Like an included file, the file is part of the configuration.",
     ),
     Directive::new(
         "domain-key",
@@ -189,18 +191,18 @@ pub(super) const RELAY: &[Directive] = &[
     .repeated()
     .example("domain-key s2024,example.com,/etc/convoy/s2024.pem")
     .doc(
-        "A DKIM key: selector, domain or asterisk, and the file with the private key, RSA of at \
-              least 1024 bits or Ed25519. The first in the file whose domain is that of the mail, \
-              or one above it, counts; those of the virtual MTA and its pool come before the \
-              global ones. Blanks around the commas do not matter. Keys are read with the \
-              configuration.",
+        "A DKIM key: the selector, a domain or an asterisk, and the file with the private key \
+         (RSA of at least 1024 bits, or Ed25519). The first key whose domain is the mail's \
+         domain or a parent of it is used; keys of the virtual MTA and its pool take precedence \
+         over global ones. Spaces around the commas are ignored. Keys are loaded together with \
+         the configuration.",
     ),
     Directive::new("mailmerge-expands-undefined-variables", GLOBAL, BOOLEAN)
         .default("yes")
         .example("mailmerge-expands-undefined-variables yes")
         .doc(
-            "Replace a mail merge variable that is not defined by nothing; with no it is left as \
-              written.",
+            "Expand an undefined mail merge variable to the empty string. With no, it is left as \
+             written.",
         ),
     Directive::new(
         "enable-signals",
@@ -211,7 +213,8 @@ pub(super) const RELAY: &[Directive] = &[
     .moot(NO_SIGNALS)
     .since("5.0")
     .example("enable-signals true,subaccount=7")
-    .doc("Was the choice to report events, for a subaccount or by a <signals-filter>."),
+    .doc("In PowerMTA, enabled the reporting of events to SparkPost Signals, for a subaccount or \
+         according to a <signals-filter>."),
 ];
 
 /// Connections and resources of the server as a whole.
@@ -222,18 +225,18 @@ pub(super) const LIMITS: &[Directive] = &[
         .since("3.0")
         .example("total-max-smtp-out 2000")
         .doc(
-            "Most outbound connections of one node at the same time, over all queues: each node of \
-              a cluster may have so many. PowerMTA's default depends on its licence, 1200 or 200; \
-              Convoy's is the larger one.",
+            "Maximum number of concurrent outbound connections on one node, over all queues; the \
+             limit applies to each node of a cluster separately. PowerMTA's default is 1200 or \
+             200, depending on the licence; Convoy uses the larger value.",
         ),
     Directive::new("total-max-file", GLOBAL, COUNT)
         .overridable()
         .since("3.0")
         .example("total-max-file 10")
         .doc(
-            "Most messages that one node writes into files at the same time, over all queues of \
-              type file. Without it, or with 0, only their max-smtp-out and total-max-smtp-out \
-              count.",
+            "Maximum number of messages that one node writes to files concurrently, over all \
+             queues of type file. If it is not set or is 0, only the queues' max-smtp-out and \
+             total-max-smtp-out apply.",
         ),
     Directive::new(
         "max-memory-usage-percent",
@@ -245,9 +248,9 @@ pub(super) const LIMITS: &[Directive] = &[
     .since("5.0r5")
     .example("max-memory-usage-percent 90")
     .doc(
-        "Answer MAIL with 452 while the server has more than this share of the machine's memory, \
-              or of what its control group (version 2) may have where that is less. It is looked \
-              at once a second. Files are not picked up meanwhile, and messages go out as before.",
+        "Reply 452 to MAIL while the server uses more than this percentage of the host's memory, \
+         or of its cgroup (version 2) limit if that is lower. Usage is checked once a second. \
+         Pickup is paused meanwhile, but delivery continues.",
     ),
     Directive::new(
         "mx-connection-limit",
@@ -261,18 +264,18 @@ pub(super) const LIMITS: &[Directive] = &[
     .since("5.0")
     .example("mx-connection-limit *.mx.example.net 20")
     .doc(
-        "Most simultaneous connections to each host of such a name from each local address, for \
-              all queues and all nodes of the cluster together. Of several patterns, the most \
-              specific counts.",
+        "Maximum number of concurrent connections from each source address to each MX host whose \
+         name matches, across all queues and all nodes of the cluster. If several patterns \
+         match, the most specific one applies.",
     ),
     Directive::new("ip-connection-limit", GLOBAL, NETWORK_LIMIT)
         .repeated()
         .since("5.0")
         .example("ip-connection-limit 192.0.2.0/24 20")
         .doc(
-            "Most simultaneous connections to each address of the network from each local address, \
-              for all queues and all nodes of the cluster together. Of several networks, the \
-              smallest counts.",
+            "Maximum number of concurrent connections from each source address to each address \
+             in the network, across all queues and all nodes of the cluster. If several networks \
+             match, the most specific one applies.",
         ),
     Directive::new("track-time-first-attempt", GLOBAL, BOOLEAN)
         .default("no")
@@ -284,41 +287,41 @@ pub(super) const LIMITS: &[Directive] = &[
         ),
 ];
 
-/// What concerns the process or the licence of another program.
+/// Directives about PowerMTA's process or licence, which have no effect in Convoy.
 pub(super) const MOOT: &[Directive] = &[
     Directive::new("run-as-root", GLOBAL, BOOLEAN)
         .node_local()
         .default("yes")
         .at_restart()
-        .moot("the user under which the server runs is chosen where it is started")
+        .moot("the server's user is set by the service or command that starts it")
         .example("run-as-root no")
         .doc(
-            "Was the choice to keep the rights of root after the start. Convoy needs them at most \
-              to open ports below 1024, and the service file that comes with it grants just that.",
+            "In PowerMTA, kept root privileges after startup. Convoy needs privileges only to \
+             open ports below 1024, and the service file that ships with it grants exactly that.",
         ),
     Directive::new("thread-min-priority", GLOBAL, WORD)
         .node_local()
         .default("15")
-        .moot("the priority of the process is chosen where it is started")
+        .moot("the process priority is set by the service or command that starts the server")
         .example("thread-min-priority 15")
-        .doc("Was the lowest scheduling priority of threads on Unix."),
+        .doc("In PowerMTA, the lowest scheduling priority of threads on Unix."),
     Directive::new("thread-max-priority", GLOBAL, WORD)
         .node_local()
         .default("0")
-        .moot("the priority of the process is chosen where it is started")
+        .moot("the process priority is set by the service or command that starts the server")
         .example("thread-max-priority 0")
-        .doc("Was the highest scheduling priority of threads on Unix."),
+        .doc("In PowerMTA, the highest scheduling priority of threads on Unix."),
     Directive::new("thread-reuse", GLOBAL, BOOLEAN)
         .node_local()
         .default("yes")
-        .moot("there is no thread per connection that could be kept")
+        .moot("connections do not have their own threads, so there are none to reuse")
         .example("thread-reuse yes")
-        .doc("Was the choice to keep finished threads for later connections."),
+        .doc("In PowerMTA, kept finished threads for later connections."),
     Directive::new("volume-audit-api-key", GLOBAL, TEXT)
         .since("5.0r5")
-        .moot("there is no licence whose volume would be reported")
+        .moot("there is no licence that requires volume reporting")
         .example("volume-audit-api-key 0123456789abcdef")
-        .doc("Was the key for reporting the volume sent under a licence."),
+        .doc("In PowerMTA, the key for reporting the volume sent under a licence."),
     Directive::new("pmc-acct-min-free-space", GLOBAL, SIZE_LIMIT)
         .overridable()
         .default("unlimited")
@@ -326,7 +329,7 @@ pub(super) const MOOT: &[Directive] = &[
         .moot("no accounting data is kept for the PowerMTA Management Console")
         .example("pmc-acct-min-free-space 10G")
         .doc(
-            "Was the free space below which accounting data for the management console was \
-              removed.",
+            "In PowerMTA, the amount of free space below which accounting data for the \
+             management console was deleted.",
         ),
 ];

@@ -1,4 +1,4 @@
-//! Shorthands in which the rows are written: scopes and the usual arguments.
+//! Shorthand constants for the directive table: scopes, common argument lists and shared texts.
 
 use crate::schema::directive::{Arg, Kind, Scope};
 
@@ -38,7 +38,7 @@ pub(super) const COUNT: &[Arg] = &[Arg::required("N", Kind::Integer { min: 0, ma
 /// A count that may be unlimited.
 pub(super) const LIMIT: &[Arg] =
     &[Arg::required("N", Kind::IntegerOrUnlimited { min: 0, max: COUNT_MAX })];
-/// A TCP port; 0 switches a listener off.
+/// A TCP port; 0 disables a listener.
 pub(super) const PORT: &[Arg] = &[Arg::required("PORT", Kind::Integer { min: 0, max: 65_535 })];
 pub(super) const TIME: &[Arg] = &[Arg::required("TIME", Kind::Time)];
 pub(super) const TIME_OR_NEVER: &[Arg] = &[Arg::required("TIME", Kind::TimeOrNever)];
@@ -70,7 +70,7 @@ pub(super) const WORD: &[Arg] = &[Arg::required("STRING", Kind::Word)];
 pub(super) const TEXT: &[Arg] = &[Arg::required("STRING", Kind::Rest)];
 /// Items separated by commas; `""` clears an inherited value.
 pub(super) const LIST: &[Arg] = &[Arg::required("LIST", Kind::List)];
-/// A network of local addresses, then what is limited.
+/// A network, followed by a connection limit.
 pub(super) const NETWORK_LIMIT: &[Arg] = &[
     Arg::required("CIDR", Kind::Network),
     Arg::required("N", Kind::IntegerOrUnlimited { min: 0, max: COUNT_MAX }),
@@ -79,7 +79,7 @@ pub(super) const NETWORK_RATE: &[Arg] =
     &[Arg::required("CIDR", Kind::Network), Arg::required("RATE", Kind::Rate)];
 pub(super) const NETWORK_DATA_RATE: &[Arg] =
     &[Arg::required("CIDR", Kind::Network), Arg::required("SIZE/PERIOD", Kind::DataRate)];
-/// One or more local addresses and the name that goes with them.
+/// One or more source addresses and their EHLO name.
 pub(super) const SOURCE_HOST: &[Arg] =
     &[Arg::required("ADDRESS", Kind::Network), Arg::optional("HOST", Kind::Host)];
 /// `SELECTOR,DOMAIN,FILE`.
@@ -91,31 +91,33 @@ pub(super) const PRIVACY: &[Arg] = &[Arg::required("POLICY", Kind::Special)];
 /// Version of the proxy protocol.
 pub(super) const PROXY_VERSION: &[Arg] = &[Arg::required("VERSION", Kind::Choice(&["1", "2"]))];
 pub(super) const CANON: &[Arg] = &[Arg::required("METHOD", Kind::Choice(&["simple", "relaxed"]))];
-/// An obsolete value that nobody looks at.
+/// The value of an obsolete directive, which is ignored.
 pub(super) const IGNORED: &[Arg] = &[Arg::optional("VALUE", Kind::Rest)];
 
-/// The TLS 1.3 suites of this server, by OpenSSL's names; `tls/name.rs` tells of their order.
+/// The supported TLS 1.3 cipher suites, by their OpenSSL names. The TLS module that maps these
+/// names explains their order.
 pub(super) const SUITES: &str =
     "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256";
-/// The cipher string of all scopes.
+/// The default cipher string in every scope.
 pub(super) const STRONG_CIPHERS: &str = "HIGH:!ADH:@STRENGTH";
-/// Key exchange groups towards clients: the hybrid first, choosing it costs a client nothing.
+/// The default key exchange groups for inbound TLS. The post-quantum hybrid comes first, because
+/// selecting it costs a client nothing.
 pub(super) const SERVER_GROUPS: &str = "X25519MLKEM768:X25519:P-256:P-384";
-/// Key exchange groups towards servers.
+/// The default key exchange groups for outbound TLS.
 pub(super) const CLIENT_GROUPS: &str = "X25519:X25519MLKEM768:P-256:P-384";
-/// Why a switch for an old version of TLS is moot.
-pub(super) const OLD_TLS: &str = "only TLS 1.2 and TLS 1.3 are ever spoken; with a peer that has \
-     nothing newer the handshake fails, and mail goes in clear where that is allowed";
-/// Why the length of Diffie-Hellman parameters is moot.
-pub(super) const NO_DHE: &str = "keys are agreed over elliptic curves only, so there are no \
-     Diffie-Hellman parameters whose length could be chosen";
-/// Why what belongs to Goodmail is moot.
+/// The reason shown for directives that enable old TLS versions, which have no effect.
+pub(super) const OLD_TLS: &str = "only TLS 1.2 and TLS 1.3 are supported; the handshake fails with a peer that supports \
+     neither, and mail is sent in plaintext where that is allowed";
+/// The reason shown for the Diffie-Hellman key length directives, which have no effect.
+pub(super) const NO_DHE: &str = "key exchange uses elliptic curves only, so there are no Diffie-Hellman parameters to \
+     configure";
+/// The reason shown for the Goodmail directives, which have no effect.
 pub(super) const GOODMAIL: &str = "the service behind Goodmail tokens no longer exists";
-/// Why what belongs to a vault is moot.
+/// The reason shown for the vault directives, which have no effect.
 pub(super) const NO_VAULT: &str = "keys are read from files; a Vault Agent can write them there";
-/// Why what belongs to SparkPost Signals is moot.
+/// The reason shown for the SparkPost Signals directives, which have no effect.
 pub(super) const NO_SIGNALS: &str = "nothing is uploaded to SparkPost Signals; an <acct-file> with \
      http-webhook-url posts the same records to any server";
-/// Why options of SparkPost are moot.
-pub(super) const SPARKPOST: &str = "mail goes to SparkPost as to any relay; include-headers-from \
-     can add an X-MSYS-API header with its options";
+/// The reason shown for the SparkPost delivery options, which have no effect.
+pub(super) const SPARKPOST: &str = "delivery treats SparkPost like any other relay; include-headers-from can add an X-MSYS-API \
+     header with its options";

@@ -1,65 +1,66 @@
-//! Reporting to SparkPost Signals, and the former Goodmail imprinter.
+//! Directives for SparkPost Signals and the former Goodmail imprinter. None of them has any effect.
 
 use super::shorthand::{
     BOOLEAN, GOODMAIL, IMPRINTER, NO_SIGNALS, PRIVACY, SIGNALS, SIGNALS_FILTER, SIZE, TEXT, WORD,
 };
 use crate::schema::directive::{Arg, Directive, Kind};
 
-/// Lines of `<signals>` and `<signals-filter>`.
+/// Directives of `<signals>` and `<signals-filter>`.
 pub(super) const TABLE: &[Directive] = &[
     Directive::new("api-key", SIGNALS, WORD)
         .moot(NO_SIGNALS)
         .since("5.0")
         .example("api-key 0123456789abcdef")
-        .doc("Was the key of the SparkPost account."),
+        .doc("In PowerMTA, the API key of the SparkPost account."),
     Directive::new("upload-url", SIGNALS, WORD)
         .moot(NO_SIGNALS)
         .since("5.0")
         .example("upload-url https://api.sparkpost.com/api/v1/ingest/events")
-        .doc("Was where events are uploaded."),
+        .doc("In PowerMTA, the URL to which events were uploaded."),
     Directive::new("engagement-tracking", SIGNALS, BOOLEAN)
         .default("no")
         .moot(NO_SIGNALS)
         .since("5.0")
         .example("engagement-tracking no")
-        .doc("Was the promise to report opens and clicks, too."),
+        .doc("In PowerMTA, declared that opens and clicks would also be reported."),
     Directive::new("custom-message-id-header", SIGNALS, WORD)
         .moot(NO_SIGNALS)
         .since("5.0")
         .example("custom-message-id-header X-Message-Id")
-        .doc("Was the header that identifies a message in the events."),
+        .doc("In PowerMTA, the header that identified a message in the events."),
     Directive::new("process-x-sp-subaccount-id", SIGNALS, BOOLEAN)
         .default("no")
         .moot(NO_SIGNALS)
         .since("5.0")
         .example("process-x-sp-subaccount-id no")
         .doc(
-            "Was the choice to let a message name its subaccount by an x-sp-subaccount-id header.",
+            "In PowerMTA, let a message select its subaccount with an x-sp-subaccount-id header.",
         ),
     Directive::new("retain-x-sp-subaccount-id", SIGNALS, BOOLEAN)
         .default("no")
         .moot(NO_SIGNALS)
         .since("5.0")
         .example("retain-x-sp-subaccount-id no")
-        .doc("Was the choice to keep that header in the message that is sent."),
+        .doc("In PowerMTA, kept the x-sp-subaccount-id header in the outgoing message."),
     Directive::new("log-verbose", SIGNALS, BOOLEAN)
         .default("no")
         .moot(NO_SIGNALS)
         .since("5.0")
         .example("log-verbose no")
-        .doc("Was the choice to log more about the uploads."),
+        .doc("In PowerMTA, logged more detail about the uploads."),
     Directive::new("min-free-space", SIGNALS, SIZE)
         .default("20M")
         .moot(NO_SIGNALS)
         .since("5.0")
         .example("min-free-space 20M")
-        .doc("Was the free space below which events were not kept for later upload."),
+        .doc("In PowerMTA, the amount of free space below which events were not kept for later \
+             upload."),
     Directive::new("privacy-policy", SIGNALS, PRIVACY)
         .default("retain")
         .moot(NO_SIGNALS)
         .since("5.0")
         .example("privacy-policy retain")
-        .doc("Was how recipients are hidden in events."),
+        .doc("In PowerMTA, set how recipients were hidden in events."),
     Directive::new(
         "sender-or-from",
         SIGNALS_FILTER,
@@ -69,19 +70,20 @@ pub(super) const TABLE: &[Directive] = &[
     .repeated()
     .since("5.0")
     .example("sender-or-from news.example.com disable-signals")
-    .doc("Was which messages are reported, by the domain of their Sender or From header."),
+    .doc("In PowerMTA, selected the messages to report by the domain of their Sender or From \
+         header."),
 ];
 
-/// Lines of `<gm-imprinter>`.
+/// Directives of `<gm-imprinter>`.
 pub(super) const GOODMAIL_LINES: &[Directive] = &[
     Directive::new("imprinter-password", IMPRINTER, TEXT)
         .since("3.0")
         .moot(GOODMAIL)
         .example("imprinter-password s3cret")
-        .doc("Was the password of the imprinter."),
+        .doc("In PowerMTA, the password of the Goodmail imprinter."),
     Directive::new("default-token-class", IMPRINTER, TEXT)
         .since("3.0")
         .moot(GOODMAIL)
         .example("default-token-class 1")
-        .doc("Was the class of tokens put into messages that asked for none."),
+        .doc("In PowerMTA, the class of Goodmail token added to messages that requested none."),
 ];

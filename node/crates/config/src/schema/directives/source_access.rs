@@ -1,4 +1,5 @@
-//! `<source>`: who may submit, how clients prove themselves, and encryption of their connections.
+//! Directives of `<source>` for access control, authentication and encryption of inbound
+//! connections.
 
 use super::shorthand::{BOOLEAN, GLOBAL, LIST, NAME, RATE, SOURCE, TIME};
 use crate::schema::directive::Directive;
@@ -10,110 +11,112 @@ pub(super) const TABLE: &[Directive] = &[
         .since("3.0")
         .example("smtp-service yes")
         .doc(
-            "Serve these clients at all. With no, a client is greeted with a 5xx reply and \
-              disconnected.",
+            "Provide SMTP service to these clients. With no, a client is greeted with a 5xx \
+             reply and disconnected.",
         ),
     Directive::new("always-allow-relaying", SOURCE, BOOLEAN)
         .default("no")
         .since("3.0")
         .example("always-allow-relaying yes")
         .doc(
-            "Accept recipients of any domain from these clients. With no, only recipients of \
-              local names, relay-domain and relay-address are accepted. Authentication alone \
-              permits nothing: the source of the authenticated user needs this line too.",
+            "Accept recipients in any domain from these clients. With no, only recipients at \
+             this server's names or listed by relay-domain or relay-address are accepted. \
+             Authentication alone does not permit relaying: the authenticated user's source also \
+             needs this directive.",
         ),
     Directive::new("always-allow-relaying", GLOBAL, BOOLEAN)
         .default("no")
         .since("5.0")
         .example("always-allow-relaying no")
         .doc(
-            "Accept recipients of any domain from every client whose source sections do not say \
-              otherwise. With yes the server is an open relay to all who can reach it; set it in \
-              source sections instead.",
+            "Accept recipients in any domain from every client whose source sections do not \
+             override this. With yes, the server is an open relay for anyone who can reach it; \
+             set the directive in source sections instead.",
         ),
     Directive::new("always-allow-api-submission", SOURCE, BOOLEAN)
         .default("no")
         .example("always-allow-api-submission yes")
         .doc(
-            "Short for all that the submission libraries need; at present the same as \
-              allow-mailmerge.",
+            "Shorthand for all permissions that the submission libraries need; currently the \
+             same as allow-mailmerge.",
         ),
     Directive::new("allow-mailmerge", SOURCE, BOOLEAN)
         .default("no")
         .example("allow-mailmerge no")
         .doc(
-            "Offer the mail merge commands XMRG, XDFN, XPRT and XACK, by which one message \
-              becomes a personal one for each recipient.",
+            "Offer the mail merge commands XMRG, XDFN, XPRT and XACK, which expand one template \
+             into a personalised message for each recipient.",
         ),
     Directive::new("allow-auth", SOURCE, BOOLEAN)
         .default("yes")
         .example("allow-auth yes")
-        .doc("Offer SMTP authentication to these clients, also while no smtp-user is configured."),
+        .doc("Offer SMTP authentication to these clients, even if no smtp-user is configured."),
     Directive::new("require-auth", SOURCE, BOOLEAN).default("no").example("require-auth yes").doc(
-        "Accept no mail before the client has authenticated; MAIL is answered 530 until then.",
+        "Accept no mail until the client has authenticated; before that, MAIL gets a 530 reply.",
     ),
     Directive::new("allow-starttls", SOURCE, BOOLEAN)
         .default("no")
         .example("allow-starttls yes")
         .doc(
-            "Offer STARTTLS to these clients. It has to be switched on besides having a \
-              certificate, and without one it has no effect.",
+            "Offer STARTTLS to these clients. STARTTLS requires both this setting and a \
+             certificate; without a certificate the setting has no effect.",
         ),
     Directive::new("require-starttls-before-auth", SOURCE, BOOLEAN)
         .default("no")
         .example("require-starttls-before-auth yes")
         .doc(
-            "Offer and accept authentication only on encrypted connections, whatever the \
-              mechanism.",
+            "Offer and accept authentication only on encrypted connections, for all mechanisms.",
         ),
     Directive::new("allow-unencrypted-plain-auth", SOURCE, BOOLEAN)
         .default("no")
         .example("allow-unencrypted-plain-auth no")
         .doc(
-            "Permit the mechanisms that show the password, PLAIN and LOGIN, on connections \
-              without TLS. CRAM-MD5 does not need it.",
+            "Allow PLAIN and LOGIN, the mechanisms that expose the password, on connections \
+             without TLS. CRAM-MD5 does not need this setting.",
         ),
     Directive::new("smtp-max-auth-failure-rate", SOURCE, RATE)
         .default("unlimited")
         .since("5.0")
         .example("smtp-max-auth-failure-rate 10/h")
         .doc(
-            "How many failed authentications a client address, or an IPv6 network of 64 bits, may \
-              have within the period. Beyond that, further attempts are refused with a temporary \
-              error until the period has passed, right password or not.",
+            "Maximum number of failed authentications per period for a client address or an IPv6 \
+             /64 network. Above the limit, further attempts get a temporary error until the \
+             period has passed, even with the correct password.",
         ),
     Directive::new("source-group", SOURCE, NAME)
         .since("5.0")
         .example("source-group customers")
         .doc(
-            "The source-group whose limits on inbound connections these clients share. What counts \
-              is the source that a client has when it connects, not that of its user.",
+            "The source-group whose inbound connection limits these clients share. The group is \
+             determined by the source that applies when the client connects, not by the source \
+             of its authenticated user.",
         ),
     Directive::new("accept-invalid-recipients", SOURCE, BOOLEAN)
         .default("no")
         .since("5.0")
         .example("accept-invalid-recipients no")
         .doc(
-            "Accept recipients whose address is malformed, or who are in one of the \
-              suppression-lists, and bounce them later instead of refusing them in the session. \
-              Malformed ones are taken from clients that may relay to anybody, but not over HTTP.",
+            "Accept recipients that are malformed or listed in one of the suppression-lists, and \
+             bounce them later instead of rejecting them during the session. Malformed \
+             recipients are accepted only from clients that may relay to any domain, and never \
+             over HTTP.",
         ),
     Directive::new("auto-qualify-domain", SOURCE, BOOLEAN)
         .default("yes")
         .since("5.0")
         .example("auto-qualify-domain yes")
         .doc(
-            "Complete the domain of senders and recipients that has no dot: user@host becomes \
-              user@host.example.com where the domain-suffix is example.com. Names of this server \
-              stay as they are, localhost among them.",
+            "Append domain-suffix to sender and recipient domains that have no dot: with the \
+             suffix example.com, user@host becomes user@host.example.com. The names of this \
+             server, including localhost, are left unchanged.",
         ),
     Directive::new("disconnect-on-transient-error", SOURCE, BOOLEAN)
         .default("no")
         .since("5.0")
         .example("disconnect-on-transient-error no")
         .doc(
-            "Close the connection where a 4xx reply would be due, so that clients which handle \
-              such replies badly try again later.",
+            "Close the connection instead of sending a 4xx reply, so that clients that mishandle \
+             such replies try again later.",
         ),
     Directive::new("smtp-command-timeout", SOURCE, TIME)
         .default("10m")
@@ -128,8 +131,8 @@ pub(super) const TABLE: &[Directive] = &[
         .since("5.0")
         .example("smtp-data-timeout 10m")
         .doc(
-            "How long to wait for more of a message that a client is sending. The message is \
-              dropped when it runs out, and after an hour in any case.",
+            "How long to wait for more data while a client is sending a message. The message is \
+             dropped when the timeout expires, and in any case after one hour.",
         ),
     Directive::new("allow-chunking", SOURCE, BOOLEAN)
         .default("yes")
@@ -145,13 +148,13 @@ pub(super) const TABLE: &[Directive] = &[
         .since("5.0")
         .example("suppression-lists unsubscribed,complained")
         .doc(
-            "Names of address lists; recipients found in one of them are refused, or are accepted \
-              and bounce where accept-invalid-recipients is yes. An empty string clears inherited \
-              names.",
+            "Names of address lists. Recipients in any of these lists are rejected or, if \
+             accept-invalid-recipients is yes, accepted and then bounced. An empty string clears \
+             the inherited names.",
         ),
 ];
 
-/// What of a client's session goes to the log.
+/// Logging of inbound sessions.
 pub(super) const LOGGING: &[Directive] = &[
     Directive::new("log-connections", SOURCE, BOOLEAN)
         .default("no")
@@ -162,21 +165,21 @@ pub(super) const LOGGING: &[Directive] = &[
         .default("no")
         .since("3.0")
         .example("log-commands no")
-        .doc("Log the commands of clients and the replies to them. Passwords are left out."),
+        .doc("Log the commands of clients and the replies to them. Passwords are omitted."),
     Directive::new("log-data", SOURCE, BOOLEAN)
         .default("no")
         .since("3.0")
         .example("log-data no")
         .doc(
-            "Log the bytes of messages as they are received, readable and in hexadecimal. It \
-              makes very large logs that hold private mail.",
+            "Log the bytes of messages as they are received, as text and in hexadecimal. This \
+             produces very large logs that contain private mail.",
         ),
     Directive::new("log-tls", SOURCE, BOOLEAN)
         .default("no")
         .since("5.0")
         .example("log-tls yes")
         .doc(
-            "Log version, cipher and client certificate of each TLS handshake with a client, and \
-              why one failed.",
+            "Log the version, cipher and client certificate of each inbound TLS handshake, and \
+             the reason when one fails.",
         ),
 ];

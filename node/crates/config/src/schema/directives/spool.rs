@@ -1,11 +1,11 @@
-//! `spool` and pickup directories.
+//! Directives for the spool and the pickup directory.
 
 use super::shorthand::{BOOLEAN, DIRECTORY, GLOBAL, IGNORED, SIZE, SPOOL};
 use crate::schema::directive::{Arg, Directive, Kind};
 
-const ONE_STORE: &str = "messages are in one store, and have no files of their own";
+const ONE_STORE: &str = "messages are kept in a single store, not in individual files";
 
-/// The spool at the top level, and pickup.
+/// Top-level spool and pickup directives.
 pub(super) const GLOBAL_LINES: &[Directive] = &[
     Directive::new("spool", GLOBAL, DIRECTORY)
         .node_local()
@@ -14,17 +14,17 @@ pub(super) const GLOBAL_LINES: &[Directive] = &[
         .since("3.0")
         .example("spool /var/spool/convoy")
         .doc(
-            "Directory of the store in which queued messages and the replicated log are kept. The \
-              same directive exists as a section with more settings, which comes first. Convoy has \
-              one store: of several lines the last counts, of several sections the first, and the \
-              others are warned about.",
+            "Directory of the store that holds queued messages and the replicated log. The \
+             directive also exists as a section with more settings, which takes precedence. \
+             Convoy has a single store: if there are several directives, the last one applies; \
+             if there are several sections, the first one applies; the others cause a warning.",
         ),
     Directive::new("spool-delete-corrupted", GLOBAL, BOOLEAN)
         .node_local()
         .default("no")
         .moot(ONE_STORE)
         .example("spool-delete-corrupted no")
-        .doc("Was the choice to delete damaged spool files instead of keeping them."),
+        .doc("In PowerMTA, deleted corrupted spool files instead of keeping them."),
     Directive::new(
         "spool-min-free-space",
         GLOBAL,
@@ -36,8 +36,8 @@ pub(super) const GLOBAL_LINES: &[Directive] = &[
     .since("3.0")
     .example("spool-min-free-space 500")
     .doc(
-        "Old form of min-free-space in a spool section, which comes first where both are \
-              given. The number counts megabytes.",
+        "Legacy form of min-free-space in a spool section, which takes precedence if both are \
+         set. The value is in megabytes.",
     ),
     Directive::new("spool-max-recipients", GLOBAL, &[Arg::required("N or auto", Kind::Word)])
         .node_local()
@@ -45,30 +45,30 @@ pub(super) const GLOBAL_LINES: &[Directive] = &[
         .default("auto")
         .example("spool-max-recipients auto")
         .doc(
-            "From how many queued recipients on MAIL is answered 452. What counts is what the node \
-              has in its store, be it for itself or as a copy of another node's; it is counted \
-              once a second. auto and 0 set no limit: memory does not grow with the queue.",
+            "Reply 452 to MAIL once this many recipients are queued. The count covers everything \
+             in the node's store, including replicas held for other nodes, and is updated once a \
+             second. auto and 0 mean no limit, since memory use does not grow with the queue.",
         ),
     Directive::new("sync-msg-create", GLOBAL, BOOLEAN)
         .node_local()
         .default("yes")
         .since("3.0")
         .moot(
-            "a message is acknowledged only when it is on stable storage, and that cannot be \
-              switched off",
+            "a message is always on stable storage before it is acknowledged, and this cannot be \
+             disabled",
         )
         .example("sync-msg-create no")
-        .doc("Was the choice to force a message to disk before its reception is acknowledged."),
+        .doc("In PowerMTA, flushed a message to disk before acknowledging it."),
     Directive::new("sync-msg-update", GLOBAL, BOOLEAN)
         .node_local()
         .default("yes")
         .since("3.0")
         .moot(
-            "every change of a message's state is on stable storage, and that cannot be switched \
-              off",
+            "every change of a message's state is written to stable storage, and this cannot be \
+             disabled",
         )
         .example("sync-msg-update no")
-        .doc("Was the choice to force each change of a message's state to disk."),
+        .doc("In PowerMTA, flushed each change of a message's state to disk."),
     Directive::new(
         "pickup",
         GLOBAL,
@@ -78,56 +78,57 @@ pub(super) const GLOBAL_LINES: &[Directive] = &[
     .since("3.0")
     .example("pickup /var/spool/convoy/pickup /var/spool/convoy/bad")
     .doc(
-        "Directory out of which messages are taken, and the one to which files go that hold none; \
-              the log says why. Whoever may write to the first one may send mail to anybody. A \
-              file is written elsewhere or under a name that begins with a dot, and then renamed; \
-              one that still changes is left alone. It begins with a line x-sender: ADDRESS and a \
-              line x-receiver: ADDRESS for each recipient, then comes the message, whose headers \
-              x-sender-override, x-envid and x-job count as well. Or it holds the SMTP commands \
-              HELO, EHLO, MAIL, RCPT and DATA for one message, or those of a mail merge, XMRG, \
-              XACK, XDFN and XPRT. A file is removed when its message is stored, and stays while \
-              none can be. Settings are those of <source {pickup}>.",
+        "The pickup directory, from which message files are imported, and the directory to which \
+         invalid files are moved; the log gives the reason. Any user who can write to the pickup \
+         directory can send mail to any address. Write each file elsewhere, or under a name that \
+         begins with a dot, and then rename it; a file that is still changing is skipped. A file \
+         begins with a line x-sender: ADDRESS and one line x-receiver: ADDRESS for each \
+         recipient, followed by the message, whose x-sender-override, x-envid and x-job headers \
+         are also processed. Alternatively, a file contains the SMTP commands HELO, EHLO, MAIL, \
+         RCPT and DATA for one message, or the mail merge commands XMRG, XACK, XDFN and XPRT. A \
+         file is deleted once its message is stored, and stays in place while no messages can be \
+         stored. The settings of <source {pickup}> apply.",
     ),
     Directive::new("pickup-remove-dot", GLOBAL, BOOLEAN)
         .node_local()
         .default("no")
         .example("pickup-remove-dot no")
         .doc(
-            "Remove one dot from lines of pickup files that begin with two, for programs that \
-              write files as they would send them. In files with SMTP commands that is always \
-              done.",
+            "Undo dot-stuffing in pickup files: remove one dot from lines that begin with two. \
+             Use it for programs that write files as they would send them over SMTP. This is \
+             always done in files that contain SMTP commands.",
         ),
     Directive::new("pickup-retry-interval", GLOBAL, IGNORED)
         .node_local()
         .since("3.0")
-        .moot("the interval has had no effect in any version that still documents it")
+        .moot("the interval has no effect in any PowerMTA version that still documents it")
         .example("pickup-retry-interval 10s")
-        .doc("Was the interval at which the pickup directory was read."),
+        .doc("In PowerMTA, the interval at which the pickup directory was scanned."),
 ];
 
-/// Lines of `<spool DIRECTORY>`.
+/// Directives of `<spool DIRECTORY>`.
 pub(super) const SECTION: &[Directive] = &[
     Directive::new("min-free-space", SPOOL, SIZE)
         .at_restart()
         .default("0")
         .example("min-free-space 2G")
         .doc(
-            "Accept no more mail while the file system of the store has less free space than \
-              this; MAIL is answered 452. The store keeps in any case the room that it \
-              needs to write what it holds in memory.",
+            "Stop accepting mail while the store's file system has less free space than this; \
+             MAIL gets a 452 reply. Regardless of this setting, the store reserves the space \
+             that it needs to flush the data that it holds in memory.",
         ),
     Directive::new("delete-file-holders", SPOOL, BOOLEAN)
         .default("no")
         .moot(ONE_STORE)
         .example("delete-file-holders no")
-        .doc("Was the choice to delete spool files that are no longer needed."),
+        .doc("In PowerMTA, deleted spool files that were no longer needed."),
     Directive::new("deliver-only", SPOOL, BOOLEAN)
         .default("no")
-        .moot("the nodes of a cluster hold what is in each other's spools, and go on by themselves")
+        .moot("the nodes of a cluster replicate each other's spools and fail over automatically")
         .example("deliver-only yes")
         .doc(
-            "Was the way to deliver what is in the spool of a machine that died, without writing \
-              anything new into it.",
+            "In PowerMTA, delivered the mail in the spool of a failed machine without writing \
+             new mail to it.",
         ),
     Directive::new(
         "priority",
@@ -135,7 +136,7 @@ pub(super) const SECTION: &[Directive] = &[
         &[Arg::required("PRIORITY", Kind::Integer { min: 1, max: 100 })],
     )
     .default("1")
-    .moot("there is one store")
+    .moot("there is only one store")
     .example("priority 1")
-    .doc("Was which of several spools to prefer for new messages."),
+    .doc("In PowerMTA, set which of several spools was preferred for new messages."),
 ];

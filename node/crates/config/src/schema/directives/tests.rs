@@ -1,4 +1,4 @@
-//! The table is data: these tests are what keeps it sound.
+//! Consistency tests for the directive table.
 
 use std::collections::{HashMap, HashSet};
 
@@ -6,10 +6,10 @@ use super::{SECTIONS, TABLES};
 use crate::Config;
 use crate::schema::directive::{Applies, Directive, Home, Kind, Scope, Support};
 
-/// `scope name` of every directive of the reference and of Convoy, one a line.
+/// `scope name` of every directive in the reference manual and in Convoy, one per line.
 const KNOWN: &str = include_str!("known.txt");
 
-/// Versions for which there is evidence.
+/// The allowed values of `since`: versions for which there is evidence.
 const VERSIONS: &[&str] = &["3.0", "4.5", "5.0", "5.0r5", "5.0r8", "convoy 0.1"];
 
 fn rows() -> impl Iterator<Item = &'static Directive> {
@@ -24,7 +24,8 @@ fn scope_name(scope: Scope) -> &'static str {
     if scope == Scope::Global { "global" } else { scope.tag() }
 }
 
-/// Is this one paragraph of prose that ends as a sentence does?
+/// Whether the text is a single paragraph that starts with a capital letter or digit and ends with
+/// a full stop.
 fn is_paragraph(text: &str) -> bool {
     text.starts_with(|c: char| c.is_uppercase() || c.is_ascii_digit())
         && text.ends_with('.')
@@ -34,12 +35,12 @@ fn is_paragraph(text: &str) -> bool {
 }
 
 #[test]
-fn a_name_stands_once_in_a_scope() {
+fn names_are_unique_within_a_scope() {
     let mut seen = HashSet::new();
     for row in rows() {
-        assert!(!row.scopes.is_empty(), "{} stands nowhere", row.name);
+        assert!(!row.scopes.is_empty(), "{} has no scope", row.name);
         for scope in row.scopes {
-            assert!(seen.insert((*scope, row.name)), "{scope:?} {} stands twice", row.name);
+            assert!(seen.insert((*scope, row.name)), "{scope:?} {} is defined twice", row.name);
         }
     }
 }
@@ -54,7 +55,7 @@ fn names_are_lower_case_words() {
 
 #[test]
 fn every_directive_of_the_reference_has_a_row() {
-    // A section that stands in another one is a row of the reference as well.
+    // The reference manual also lists nested sections as directives.
     let sections: HashSet<&str> = SECTIONS.iter().map(|s| s.scope.tag()).collect();
     let have: HashSet<(&str, &str)> =
         rows().flat_map(|r| r.scopes.iter().map(|s| (scope_name(*s), r.name))).collect();
@@ -81,7 +82,7 @@ fn every_row_is_documented() {
 }
 
 #[test]
-fn texts_of_one_name_differ_where_the_meaning_does() {
+fn different_directives_have_different_descriptions() {
     let mut docs: HashMap<&str, &str> = HashMap::new();
     for row in rows().filter(|r| r.scopes.iter().any(|s| *s != Scope::TransmissionsApi)) {
         if let Some(other) = docs.insert(row.doc, row.name) {
@@ -91,7 +92,7 @@ fn texts_of_one_name_differ_where_the_meaning_does() {
 }
 
 #[test]
-fn reasons_of_moot_rows_are_clauses() {
+fn reasons_for_no_effect_are_lower_case_clauses() {
     let reasons = rows().filter_map(|r| match r.support {
         Support::Moot(why) => Some((r.name, why)),
         Support::Active | Support::Alias(_) => None,
@@ -102,26 +103,26 @@ fn reasons_of_moot_rows_are_clauses() {
     }
 }
 
-/// Whoever makes a directive of `<domain>` work might forget to say so, and operators would be
-/// warned that it has no effect.
+/// Catches a `<domain>` directive that was implemented but is still marked as having no effect,
+/// which would give operators a false warning.
 #[test]
-fn what_a_domains_settings_read_is_not_called_moot() {
+fn implemented_domain_directives_are_not_marked_as_no_ops() {
     let read = include_str!("../../resolve/build/domain.rs");
     let moot = rows().filter(|row| matches!(row.support, Support::Moot(_)));
     for row in moot.filter(|row| row.scopes.contains(&Scope::Domain)) {
-        assert!(!read.contains(&format!("\"{}\"", row.name)), "{} is read", row.name);
+        assert!(!read.contains(&format!("\"{}\"", row.name)), "{} is marked as having no effect, but is implemented", row.name);
     }
 }
 
 /// The exceptions are `max-msg-per-hour N`, which the checker reads as `max-msg-rate N/h`, and the
 /// same for back-off mode.
 #[test]
-fn an_alias_leads_to_an_active_row_with_the_same_arguments() {
+fn an_alias_targets_an_active_row_with_the_same_arguments() {
     for row in rows() {
         let Support::Alias(target) = row.support else { continue };
         for scope in row.scopes {
-            let to = self::row(*scope, target).expect("the target stands in the same scope");
-            assert_eq!(to.support, Support::Active, "{} leads to {target}", row.name);
+            let to = self::row(*scope, target).expect("the alias target is in the same scope");
+            assert_eq!(to.support, Support::Active, "{} is an alias of {target}", row.name);
             if !row.name.ends_with("max-msg-per-hour") {
                 assert_eq!(format!("{:?}", to.args), format!("{:?}", row.args), "{}", row.name);
                 assert_eq!(to.default, row.default, "{}", row.name);
@@ -132,7 +133,7 @@ fn an_alias_leads_to_an_active_row_with_the_same_arguments() {
 }
 
 #[test]
-fn optional_and_line_long_arguments_come_last() {
+fn optional_and_rest_of_line_arguments_come_last() {
     for row in rows() {
         let Some((last, before)) = row.args.split_last() else { continue };
         for arg in before {
@@ -141,7 +142,7 @@ fn optional_and_line_long_arguments_come_last() {
                 arg.kind,
                 Kind::Rest | Kind::List | Kind::Special | Kind::TimeList | Kind::Options(_)
             );
-            assert!(!whole_line, "{}: {} swallows the line", row.name, arg.label);
+            assert!(!whole_line, "{}: {} consumes the rest of the line", row.name, arg.label);
         }
     }
 }
@@ -156,13 +157,13 @@ fn words_of_choices_are_lower_case() {
 }
 
 #[test]
-fn examples_have_the_arguments_that_the_row_asks_for() {
+fn examples_have_all_required_arguments() {
     for row in rows() {
         let mut words = row.example.split_ascii_whitespace();
         assert_eq!(words.next(), Some(row.name), "{}", row.example);
         let given = words.count();
         let needed = row.args.iter().filter(|a| !a.optional).count();
-        assert!(given >= needed, "{} wants {needed} arguments", row.example);
+        assert!(given >= needed, "{} needs {needed} arguments", row.example);
         assert!(!row.example.contains(['#', '\n']), "{}", row.example);
     }
 }
@@ -171,7 +172,7 @@ fn examples_have_the_arguments_that_the_row_asks_for() {
 fn every_section_is_described_once() {
     let mut seen = HashSet::new();
     for section in SECTIONS {
-        assert!(seen.insert(section.scope), "{:?} stands twice", section.scope);
+        assert!(seen.insert(section.scope), "{:?} is described twice", section.scope);
         let tag = format!("<{}", section.scope.tag());
         assert!(section.example.starts_with(&tag) && section.example.ends_with('>'));
         assert!(!matches!(section.support, Support::Alias(_)));
@@ -182,10 +183,10 @@ fn every_section_is_described_once() {
 }
 
 #[test]
-fn only_what_needs_a_restart_says_so() {
+fn only_the_expected_directives_need_a_restart() {
     let restart: Vec<_> =
         rows().filter(|r| r.applies == Applies::Restart).map(|r| r.name).collect();
-    // Those that `restart_needed` in `runtime/reload.rs` warns of, and what has no effect at all.
+    // The directives that a reload warns about, plus `run-as-root`, which has no effect.
     let expected = [
         "spool",
         "min-free-space",
@@ -207,7 +208,7 @@ fn only_what_needs_a_restart_says_so() {
     );
 }
 
-/// Directives of the top level with a file or address of which every node has its own copy.
+/// Top-level directives that name a file or an address but are deliberately shared by all nodes.
 const SHARED_ALTHOUGH: &[&str] = &[
     "dsn-failed-body-template-from",
     "http-access",
@@ -219,7 +220,7 @@ const SHARED_ALTHOUGH: &[&str] = &[
 ];
 
 #[test]
-fn what_names_a_place_on_a_machine_says_where_it_stands_in_a_cluster() {
+fn host_specific_directives_are_node_local_or_overridable() {
     let on_a_machine = |row: &&Directive| {
         let place = |kind| {
             use Kind::{Address, Endpoint, Listen, Network, Path, Reach, Socket};
@@ -235,12 +236,13 @@ fn what_names_a_place_on_a_machine_says_where_it_stands_in_a_cluster() {
         .collect();
     assert!(
         undecided.is_empty(),
-        "say .node_local() or .overridable(), or list it above: {undecided:?}"
+        "mark as .node_local() or .overridable(), or add to the list of shared exceptions: \
+         {undecided:?}"
     );
 }
 
 #[test]
-fn what_is_needed_before_the_store_opens_is_node_local() {
+fn directives_needed_before_the_store_opens_are_node_local() {
     let early = [
         "admin-socket",
         "log-auto-rotation",
@@ -257,7 +259,7 @@ fn what_is_needed_before_the_store_opens_is_node_local() {
     assert_eq!(Scope::Spool.home(), Home::NodeLocal);
 }
 
-/// What the examples name: sources, virtual MTAs, lists.
+/// Definitions of the sources, virtual MTAs and lists that the examples refer to.
 const NAMED: &str = "
     host-name mail.example.com
     smtp-server-tls-certificate /etc/convoy/mail.pem
@@ -302,7 +304,7 @@ const NAMED: &str = "
     </proxy>
 ";
 
-/// A configuration in which `line` stands in a section of `scope`.
+/// Builds a configuration with `line` inside a section of `scope`.
 fn configuration(scope: Scope, line: &str) -> String {
     let tag = |scope: Scope| {
         let section = SECTIONS.iter().find(|s| s.scope == scope).expect("every section has a row");
@@ -310,9 +312,9 @@ fn configuration(scope: Scope, line: &str) -> String {
     };
     let inner = match scope {
         Scope::Global => return format!("{NAMED}\n{line}\n"),
-        // Without a password there is no user.
+        // A user needs a password.
         Scope::SmtpUser if !line.starts_with("password") => format!("password s3cret\n{line}"),
-        // A pool has members.
+        // A pool needs a member.
         Scope::VirtualMtaPool => format!("virtual-mta other\n{line}"),
         _ => line.to_owned(),
     };
@@ -324,7 +326,7 @@ fn configuration(scope: Scope, line: &str) -> String {
     }
 }
 
-/// Reads `line` in a section of `scope`; what is wrong with it otherwise.
+/// Parses `line` inside a section of `scope`. On failure, returns the error messages.
 fn read(scope: Scope, line: &str) -> Result<Config, String> {
     Config::from_text(&configuration(scope, line)).map_err(|diagnostics| {
         let errors = diagnostics.iter().filter(|d| d.is_error()).map(ToString::to_string);
@@ -333,9 +335,9 @@ fn read(scope: Scope, line: &str) -> Result<Config, String> {
 }
 
 #[test]
-fn every_example_is_read_in_its_sections() {
+fn every_example_parses_in_each_of_its_scopes() {
     let mut wrong = Vec::new();
-    // Those name files that are read with the configuration.
+    // These directives name files that are loaded with the configuration.
     let reads_files = [
         "include",
         "address-file",
@@ -350,7 +352,7 @@ fn every_example_is_read_in_its_sections() {
 }
 
 #[test]
-fn every_default_can_be_written() {
+fn every_default_parses_as_a_value() {
     let mut wrong = Vec::new();
     for row in rows().filter(|r| !r.default.is_empty()) {
         let line = format!("{} {}", row.name, row.default);

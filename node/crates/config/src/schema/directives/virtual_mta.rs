@@ -1,9 +1,9 @@
-//! `<virtual-mta>` and `<virtual-mta-pool>`.
+//! Directives of `<virtual-mta>` and `<virtual-mta-pool>`.
 
 use super::shorthand::{DATA_RATE, HOST, LIMIT, NAME, POOL, RATE, SOURCE_HOST, VMTA};
 use crate::schema::directive::{Directive, Scope};
 
-/// Lines of `<virtual-mta NAME>`.
+/// Directives of `<virtual-mta NAME>`.
 pub(super) const MEMBERS: &[Directive] = &[
     Directive::new("host-name", VMTA, HOST).since("3.0").example("host-name news.example.com").doc(
         "Name for EHLO and the Received header of mail sent by this virtual MTA, unless \
@@ -14,39 +14,41 @@ pub(super) const MEMBERS: &[Directive] = &[
         .repeated()
         .since("3.0")
         .example("smtp-source-ip 10.0.0.7")
-        .doc("Old name of smtp-source-host, usually with the name for EHLO in a host-name line."),
+        .doc("Old name of smtp-source-host, usually combined with a host-name directive for the \
+             EHLO name."),
     Directive::new("max-smtp-out", VMTA, LIMIT)
         .default("unlimited")
         .example("max-smtp-out 200")
         .doc(
-            "Most simultaneous connections of all queues of this virtual MTA together, over all \
-              nodes of the cluster.",
+            "Maximum number of concurrent connections for all queues of this virtual MTA \
+             together, across all nodes of the cluster.",
         ),
     Directive::new("cold-virtual-mta", &[Scope::VirtualMta, Scope::VirtualMtaPool], NAME)
         .repeated()
         .example("cold-virtual-mta news-new")
         .doc(
-            "A virtual MTA whose address is not known to receivers yet. The first messages of \
-              each day go by it instead of this one, as many as max-cold-virtual-mta-msg says. \
-              Several take turns, and each has that number. In a pool it is the setting of each \
-              member that has none.",
+            "A virtual MTA to warm up, because receivers do not know its address yet. The first \
+             messages of each day, up to max-cold-virtual-mta-msg, are sent through it instead \
+             of this virtual MTA. Multiple cold virtual MTAs are used round-robin, and each gets \
+             the full quota. In a pool, this is the default for members that do not set it.",
         ),
     Directive::new("auto-cold-virtual-mta", VMTA, SOURCE_HOST)
         .repeated()
         .since("3.0")
         .example("auto-cold-virtual-mta 10.0.0.8 new.example.com")
         .doc(
-            "Old form of cold-virtual-mta that makes the cold virtual MTA by itself: it has this \
-              address, the name of this one with `-cold` behind it, and its settings. Obsolete \
-              since 4.5.",
+            "Legacy form of cold-virtual-mta that creates the cold virtual MTA automatically. \
+             The new virtual MTA has the given address, this virtual MTA's settings, and this \
+             virtual MTA's name with `-cold` appended. Obsolete since PowerMTA 4.5.",
         ),
     Directive::new("max-smtp-msg-rate", &[Scope::VirtualMta, Scope::VirtualMtaPool], RATE)
         .default("unlimited")
         .since("5.0")
         .example("max-smtp-msg-rate 100000/h")
         .doc(
-            "Most recipients that all queues of the virtual MTA attempt in the period, over all \
-              nodes of the cluster. In a pool it is the setting of each member that has none.",
+            "Maximum number of recipients that all queues of the virtual MTA attempt per period, \
+             across all nodes of the cluster. In a pool, this is the default for members that do \
+             not set it.",
         ),
     Directive::new(
         "max-smtp-data-volume-rate",
@@ -57,34 +59,36 @@ pub(super) const MEMBERS: &[Directive] = &[
     .since("5.0")
     .example("max-smtp-data-volume-rate 10g/h")
     .doc(
-        "Most bytes of messages that all queues of the virtual MTA deliver in the period, over all \
-              nodes of the cluster. In a pool it is the setting of each member that has none.",
+        "Maximum number of message bytes that all queues of the virtual MTA deliver per period, \
+         across all nodes of the cluster. In a pool, this is the default for members that do not \
+         set it.",
     ),
     Directive::new("rewrite-list", &[Scope::VirtualMta, Scope::VirtualMtaPool], NAME)
         .since("5.0")
         .example("rewrite-list brand")
         .doc(
-            "The rewrite-list applied to mail that the virtual MTA delivers, at each attempt. \
-              Accounting rows of deliveries, failures and delays show the sender that the \
-              receiving server sees, and notices go there; rows of receptions, and the queue, have \
-              the one before. What this server writes itself is left alone. In a pool it is the \
-              setting of each member that has none.",
+            "The rewrite-list that is applied, at each attempt, to mail that the virtual MTA \
+             delivers. Accounting records of deliveries, failures and delays show the rewritten \
+             sender, which the receiving server sees, and DSNs are sent to it; receipt records \
+             and the queue keep the original sender. Mail that this server generates itself is \
+             not rewritten. In a pool, this is the default for members that do not set it.",
         ),
 ];
 
-/// Lines of `<virtual-mta-pool NAME>`.
+/// Directives of `<virtual-mta-pool NAME>`.
 pub(super) const POOL_LINES: &[Directive] = &[
     Directive::new("virtual-mta", POOL, NAME)
         .repeated()
         .since("3.0")
         .example("virtual-mta news-1")
         .doc(
-            "A member of the pool. Recipients go to the members in turn; a member that is named \
-              several times gets that many shares.",
+            "A member of the pool. Recipients are distributed round-robin among the members; a \
+             member that is listed several times gets a proportionally larger share.",
         ),
     Directive::new("max-smtp-out", POOL, LIMIT)
         .default("unlimited")
         .since("5.0")
         .example("max-smtp-out 200")
-        .doc("Most simultaneous connections of each member that has no max-smtp-out of its own."),
+        .doc("Maximum number of concurrent connections for each member that does not set its own \
+             max-smtp-out."),
 ];
