@@ -1,8 +1,10 @@
-//! `make bench`: how fast servers take mail and pass it on, and what that costs them.
+//! The benchmark (`make bench`): how fast mail servers accept and relay mail, and what resources
+//! they use.
 //!
-//! A [source] sends numbered messages through a [system](systems) to a [target]; the [tally] knows
-//! when each was due, accepted and delivered, and whether all came exactly once. A run that lost or
-//! repeated a message has no result. How to read the figures is in `docs/performance.md`.
+//! A [source] sends numbered messages through a [system](systems) under test to a [target].
+//! Per-recipient counters record when each message was due, accepted and delivered, and whether it
+//! arrived exactly once. A run that lost or duplicated a message has no result.
+//! `docs/performance.md` explains the metrics.
 
 pub mod backlog;
 pub mod counters;

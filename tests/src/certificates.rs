@@ -1,4 +1,4 @@
-//! A certification authority for one test, and certificates from it.
+//! A throwaway CA for tests, and the certificates that it issues.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,13 +12,13 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 type ClientBuilder = rustls::ConfigBuilder<rustls::ClientConfig, rustls::client::WantsClientCert>;
 
-/// An authority that lives as long as the test.
+/// A CA that exists for the duration of one test.
 #[derive(Debug)]
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
-/// A certificate with its key, as PEM.
+/// A certificate and its private key, as PEM.
 #[derive(Clone, Debug)]
 pub struct Identity {
     /// Certificate chain, leaf first.
@@ -28,11 +28,11 @@ pub struct Identity {
 }
 
 impl Authority {
-    /// A new authority.
+    /// Creates a self-signed CA.
     ///
     /// # Errors
     ///
-    /// When the key cannot be made.
+    /// Fails if key generation fails.
     pub fn new(name: &str) -> Result<Self> {
         let mut params = CertificateParams::new(Vec::new())?;
         params.distinguished_name.push(DnType::CommonName, name);
@@ -42,17 +42,17 @@ impl Authority {
         Ok(Self { issuer })
     }
 
-    /// The authority's own certificate.
+    /// The CA certificate, as PEM.
     #[must_use]
     pub fn pem(&self) -> String {
         self.issuer.pem()
     }
 
-    /// A certificate for these names.
+    /// Issues a certificate for these names.
     ///
     /// # Errors
     ///
-    /// When a name is invalid or the key cannot be made.
+    /// Fails if a name is invalid or key generation fails.
     pub fn issue(&self, names: &[&str]) -> Result<Identity> {
         let names: Vec<String> = names.iter().map(|&n| n.to_owned()).collect();
         let mut params = CertificateParams::new(names.clone())?;
@@ -68,11 +68,11 @@ impl Authority {
 }
 
 impl Identity {
-    /// Writes certificate and key into one file, as PowerMTA's directives want them.
+    /// Writes the certificate and key to one file, as PowerMTA's directives expect.
     ///
     /// # Errors
     ///
-    /// When the file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn write(&self, path: &Path) -> Result<PathBuf> {
         std::fs::write(path, format!("{}{}", self.certificate_pem, self.key_pem))
             .with_context(|| format!("cannot write {}", path.display()))?;
@@ -80,11 +80,11 @@ impl Identity {
         Ok(path.to_owned())
     }
 
-    /// The client side of rustls: shows this certificate, trusts this authority alone.
+    /// A rustls client configuration that presents this certificate and trusts only the given CA.
     ///
     /// # Errors
     ///
-    /// When rustls refuses the certificate or the authority.
+    /// Fails if rustls rejects the certificate or the CA.
     pub fn client_config(&self, authority_pem: &str) -> Result<Arc<rustls::ClientConfig>> {
         let chain = CertificateDer::pem_slice_iter(self.certificate_pem.as_bytes())
             .collect::<Result<Vec<_>, _>>()?;
@@ -92,12 +92,12 @@ impl Identity {
         Ok(Arc::new(trusting(authority_pem)?.with_client_auth_cert(chain, key)?))
     }
 
-    /// The server side of rustls with this certificate; `require_client_ca` demands client
-    /// certificates from that authority.
+    /// A rustls server configuration with this certificate. With `require_client_ca`, clients must
+    /// present a certificate from that CA.
     ///
     /// # Errors
     ///
-    /// When rustls refuses the certificate.
+    /// Fails if rustls rejects the certificate.
     pub fn server_config(
         &self,
         require_client_ca: Option<&Authority>,
@@ -125,11 +125,11 @@ impl Identity {
     }
 }
 
-/// The client side of rustls: trusts this authority alone.
+/// A rustls client configuration that trusts only the given CA.
 ///
 /// # Errors
 ///
-/// When rustls refuses the authority.
+/// Fails if rustls rejects the CA certificate.
 pub fn client_config(authority_pem: &str) -> Result<Arc<rustls::ClientConfig>> {
     Ok(Arc::new(trusting(authority_pem)?.with_no_client_auth()))
 }

@@ -1,4 +1,4 @@
-//! Runs with faults: what is done to which node when, as data, and the engine that does it.
+//! Chaos testing: declarative fault scenarios, and the engine that runs them against a cluster.
 
 mod engine;
 mod report;
@@ -14,36 +14,36 @@ pub use self::report::{Idle, Outcome, Report};
 pub use self::scenarios::SCENARIOS;
 pub use self::stats::Figure;
 
-/// A run with faults in a cluster of three.
+/// A sequence of faults that is injected into a three-node cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
-    /// For the command line.
+    /// The name used on the command line.
     pub name: &'static str,
-    /// One line for people.
+    /// A one-line description.
     pub about: &'static str,
-    /// What the run needs of the machine.
+    /// What the scenario requires of the test machine.
     pub needs: Needs,
-    /// What is done, in order, while the load goes on.
+    /// The steps to execute, in order, while the load runs.
     pub steps: &'static [Step],
-    /// How often the steps are done.
+    /// How many times the steps are executed.
     pub times: u32,
 }
 
 impl Scenario {
-    /// Steps that are done once and need nothing of the machine.
+    /// A scenario that executes its steps once and has no special requirements.
     #[must_use]
     pub const fn new(name: &'static str, about: &'static str, steps: &'static [Step]) -> Self {
         Self { name, about, needs: Needs::Nothing, steps, times: 1 }
     }
 
-    /// The run needs this of the machine.
+    /// Sets what the scenario requires of the test machine.
     #[must_use]
     pub const fn needs(mut self, needs: Needs) -> Self {
         self.needs = needs;
         self
     }
 
-    /// The steps are done so often.
+    /// Sets how many times the steps are executed.
     #[must_use]
     pub const fn times(mut self, times: u32) -> Self {
         self.times = times;
@@ -51,94 +51,94 @@ impl Scenario {
     }
 }
 
-/// What a run needs of the machine.
+/// What a scenario requires of the test machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Needs {
-    /// Nothing: the nodes live on loopback.
+    /// No requirements: the nodes run on loopback addresses.
     Nothing,
-    /// Network namespaces, and root.
+    /// Network namespaces, which require root.
     Namespaces,
-    /// A C compiler, for a library between the nodes and their disks and clocks.
+    /// A C compiler, to build the preloaded library that injects disk and clock faults.
     Shim,
-    /// A file system of its own for every node, and root.
+    /// A small file system for each node, which requires root.
     SmallDisks,
-    /// Proxies between the nodes.
+    /// TCP proxies between the nodes.
     Proxies,
 }
 
-/// Who is meant.
+/// Selects the node that a step applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Who {
-    /// The node that leads most partitions.
+    /// The node that leads the most partitions.
     Leader,
-    /// The node that leads fewest.
+    /// The node that leads the fewest partitions.
     Follower,
     /// The leader of the accounting group.
     Collector,
-    /// The leader of the group that grants shares of limits.
+    /// The leader of a partition that grants shares of cluster-wide limits.
     Granting,
     /// The leader of the meta group.
     Meta,
 }
 
-/// One thing that is done.
+/// One step of a scenario.
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
-    /// Nothing, for so many milliseconds.
+    /// Waits for about this many milliseconds.
     Wait(u64),
     /// Waits until the cluster is healthy.
     Healthy,
-    /// Has this node lead all partitions, and so use all of every limit.
+    /// Makes this node the leader of all partitions, so that it uses the whole of every limit.
     Gather(Who),
-    /// `kill -9`, and measures how long it takes until its mail goes on.
+    /// Sends `kill -9`, and measures how long it takes until the node's mail is delivered again.
     Kill(Who),
-    /// `kill -9` of every node at once.
+    /// Sends `kill -9` to all nodes at once.
     KillAll,
-    /// Kills every node and takes from the disks what they had not synced.
+    /// Kills all nodes and discards the data that they had not synced.
     PowerCut,
     /// Starts every node that is down.
     Restart,
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits for the node to exit.
     Terminate(Who),
-    /// SIGSTOP.
+    /// Sends SIGSTOP.
     Pause(Who),
-    /// SIGCONT.
+    /// Sends SIGCONT to the paused node.
     Resume,
-    /// No packet between this node and the others.
+    /// Drops all packets between this node and the others.
     Isolate(Who),
-    /// No packet between this node and the next; all others reach both.
+    /// Drops all packets between this node and one other; the remaining nodes still reach both.
     Bridge(Who),
-    /// No packet from this node to the others.
+    /// Drops all packets from this node to the others, but not the reverse.
     Mute(Who),
-    /// Ends all cuts.
+    /// Ends all network partitions.
     Heal,
-    /// Delay and jitter between the nodes, in milliseconds.
+    /// Sets the network delay and jitter between the nodes, in milliseconds.
     Delay(u64, u64),
-    /// `cluster drain`, and measures it.
+    /// Runs `cluster drain` and measures how long the drain takes.
     Drain(Who),
-    /// `cluster undrain` of the node that was drained.
+    /// Runs `cluster undrain` on the node that was drained.
     Undrain,
-    /// Kills a node, removes its disk and has a new node take its place.
+    /// Kills a node, wipes its disk and replaces it with a new node.
     Replace(Who),
-    /// A new node joins.
+    /// Adds a new node to the cluster.
     Join,
-    /// `cluster drain` and `cluster remove`, and the end of the process.
+    /// Runs `cluster drain` and `cluster remove`, then stops the process.
     Remove(Who),
-    /// `config push` of a configuration that differs.
+    /// Runs `config push` with a modified configuration.
     Push,
     /// Fills a node's disk.
     Fill(Who),
-    /// Makes room again, and starts the node if it has ended.
+    /// Frees the disk space again, and restarts the node if it has exited.
     Free,
-    /// Syncs fail; the node must end.
+    /// Makes the node's fsyncs fail; the node must exit.
     FailSync(Who),
-    /// Every sync of the node takes so many milliseconds longer; 0 ends it.
+    /// Delays each of the node's fsyncs by this many milliseconds; 0 removes the delay.
     SlowDisk(Who, u64),
-    /// The node's wall clock is off by so many milliseconds.
+    /// Offsets the node's wall clock by this many milliseconds.
     Clock(Who, i64),
 }
 
-/// How long the load goes on after the last step.
+/// How long the load continues after the last step.
 const AFTERWARDS: Duration = Duration::from_secs(3);
 
 /// An empty directory for a run. The process id keeps concurrent runs of one scenario apart.

@@ -1,4 +1,5 @@
-//! A sending SMTP client for tests: one command at a time, in clear, STARTTLS or implicit TLS.
+//! An SMTP client for tests. It sends one command at a time, in plaintext, with STARTTLS or with
+//! implicit TLS.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// Anything that a session can run over.
+/// A transport for a session: TCP or TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
@@ -19,20 +20,20 @@ pub struct Client {
     stream: BufReader<Box<dyn Stream>>,
 }
 
-/// A reply: code and its lines without the code.
+/// An SMTP reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// Three digits.
+    /// The three-digit reply code.
     pub code: u16,
-    /// Texts, one per line.
+    /// The text of each line, without the code.
     pub lines: Vec<String>,
 }
 
-/// Gives a server one message in a session of its own; gives the reply to its final dot.
+/// Submits one message in a new session and returns the reply to the end of data.
 ///
 /// # Errors
 ///
-/// When the server does not take it.
+/// Fails if the server does not accept the message.
 pub async fn submit(server: SocketAddr, to: &[&str], text: &str) -> Result<Reply> {
     let mut session = Client::connect(server).await?;
     session.ehlo().await?;
@@ -42,11 +43,11 @@ pub async fn submit(server: SocketAddr, to: &[&str], text: &str) -> Result<Reply
 }
 
 impl Client {
-    /// Connects in clear and reads the greeting.
+    /// Connects in plaintext and reads the greeting.
     ///
     /// # Errors
     ///
-    /// When the connection fails or the greeting is not `220`.
+    /// Fails if the connection fails or the greeting is not `220`.
     pub async fn connect(address: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
@@ -55,7 +56,8 @@ impl Client {
         Ok(client)
     }
 
-    /// Connects as a proxy that names `client` by the PROXY protocol, and reads the greeting.
+    /// Connects with a PROXY protocol header that gives `client` as the source address, and reads
+    /// the greeting.
     ///
     /// # Errors
     ///
@@ -69,11 +71,11 @@ impl Client {
         Ok(client)
     }
 
-    /// Connects, speaks TLS at once and reads the greeting.
+    /// Connects with implicit TLS and reads the greeting.
     ///
     /// # Errors
     ///
-    /// When connection or handshake fails or the greeting is not `220`.
+    /// Fails if the connection or handshake fails, or the greeting is not `220`.
     pub async fn connect_tls(
         address: SocketAddr,
         name: &str,
@@ -87,21 +89,21 @@ impl Client {
         Ok(client)
     }
 
-    /// `EHLO`, and the extensions offered.
+    /// Sends `EHLO` and returns the advertised extensions.
     ///
     /// # Errors
     ///
-    /// When the answer is not `250`.
+    /// Fails if the reply is not `250`.
     pub async fn ehlo(&mut self) -> Result<Vec<String>> {
         self.send("EHLO client.example").await?;
         Ok(self.expect(250).await?.lines)
     }
 
-    /// `STARTTLS` and the handshake; needs another `EHLO` after it.
+    /// Sends `STARTTLS` and performs the handshake. The caller must send `EHLO` again.
     ///
     /// # Errors
     ///
-    /// When it is refused or the handshake fails.
+    /// Fails if the command is rejected or the handshake fails.
     pub async fn starttls(mut self, name: &str, config: Arc<rustls::ClientConfig>) -> Result<Self> {
         self.send("STARTTLS").await?;
         self.expect(220).await?;
@@ -111,11 +113,11 @@ impl Client {
         Ok(Self { stream: BufReader::new(Box::new(stream)) })
     }
 
-    /// One whole message; gives the reply to its final dot.
+    /// Sends a whole message and returns the reply to the end of data.
     ///
     /// # Errors
     ///
-    /// When any step but the last is refused, or the connection breaks.
+    /// Fails if an earlier command is rejected or the connection breaks.
     pub async fn message(&mut self, from: &str, to: &[&str], text: &str) -> Result<Reply> {
         self.send(&format!("MAIL FROM:<{from}>")).await?;
         self.expect(250).await?;
@@ -137,18 +139,18 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// When the connection breaks.
+    /// Fails if the connection breaks.
     pub async fn send(&mut self, command: &str) -> Result<()> {
         self.stream.write_all(format!("{command}\r\n").as_bytes()).await?;
         self.stream.flush().await?;
         Ok(())
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     ///
     /// # Errors
     ///
-    /// When the connection breaks.
+    /// Fails if the connection breaks.
     pub async fn raw(&mut self, bytes: &[u8]) -> Result<()> {
         self.stream.write_all(bytes).await?;
         self.stream.flush().await?;
@@ -159,7 +161,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// When the connection ends or the bytes are no reply.
+    /// Fails if the connection closes or the input is not an SMTP reply.
     pub async fn reply(&mut self) -> Result<Reply> {
         let mut lines = Vec::new();
         loop {
@@ -169,7 +171,7 @@ impl Client {
             }
             let line = line.trim_end();
             let code = line.get(..3).and_then(|c| c.parse().ok());
-            let code = code.with_context(|| format!("no reply: {line:?}"))?;
+            let code = code.with_context(|| format!("not an SMTP reply: {line:?}"))?;
             lines.push(line.get(4..).unwrap_or_default().to_owned());
             if line.as_bytes().get(3) != Some(&b'-') {
                 return Ok(Reply { code, lines });
@@ -181,7 +183,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// When the code is another one.
+    /// Fails if the code differs.
     pub async fn expect(&mut self, code: u16) -> Result<Reply> {
         let reply = self.reply().await?;
         if reply.code != code {

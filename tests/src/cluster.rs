@@ -1,4 +1,5 @@
-//! A cluster of real nodes: founding and joining, kill, pause, restart, wipe and replacement.
+//! A test cluster of real `mtad` processes: bootstrap and join, and killing, pausing, restarting,
+//! wiping and replacing nodes.
 
 mod health;
 mod life;
@@ -20,33 +21,34 @@ use crate::place::Place;
 use crate::proxy::{Proxy, Way};
 use crate::shim::Shim;
 
-/// How long a cluster may take to be healthy.
+/// How long a cluster may take to become healthy.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Between two questions.
+/// The interval between status polls.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A cluster to be.
+/// The specification of a cluster to start.
 pub struct Plan {
-    /// How many nodes found it; one node is no cluster.
+    /// The initial number of nodes. A single node runs standalone, without a cluster.
     pub nodes: u8,
-    /// Where they live.
+    /// The network on which the nodes run.
     pub place: Place,
-    /// Directory for the directories of the nodes.
+    /// The parent of the nodes' directories.
     pub directory: PathBuf,
-    /// Configuration that all share.
+    /// The configuration that all nodes share.
     pub shared: String,
-    /// Loads this library into every node.
+    /// A fault injection library to preload into every node.
     pub shim: Option<Shim>,
-    /// Gives every node a file system of so many MiB.
+    /// If set, every node gets its own file system of this many MiB.
     pub disk_mib: Option<u32>,
-    /// Puts a proxy before every cluster listener.
+    /// Whether to put a proxy in front of every cluster listener.
     pub proxies: bool,
-    /// Another `mtad` for the first start of every node; its `mtactl` is in the same directory.
+    /// An alternative `mtad` binary for each node's first start. Its `mtactl` must be in the same
+    /// directory.
     pub program: Option<PathBuf>,
 }
 
 impl Plan {
-    /// Nodes on loopback, which nothing disturbs.
+    /// A specification for nodes on loopback, without fault injection.
     #[must_use]
     pub fn new(nodes: u8, directory: &Path, shared: String) -> Self {
         Self {
@@ -62,16 +64,16 @@ impl Plan {
     }
 }
 
-/// A running cluster. Its nodes are numbered from 0 in the order in which they came; a number is
-/// never used again.
+/// A running cluster. Nodes are numbered from 0 in the order in which they were added, and numbers
+/// are never reused.
 pub struct Cluster {
-    /// Where its nodes live.
+    /// The network on which the nodes run.
     pub place: Place,
     members: Vec<Member>,
     plan: Template,
 }
 
-/// What every node gets.
+/// The settings that apply to every node.
 struct Template {
     directory: PathBuf,
     shared: String,
@@ -82,38 +84,38 @@ struct Template {
     clustered: bool,
 }
 
-/// A node, running or not.
+/// A node of the cluster, running or not.
 pub struct Member {
-    /// Its directory.
+    /// The node's directory.
     pub directory: PathBuf,
-    /// Its SMTP listener.
+    /// The address of its SMTP listener.
     pub smtp: SocketAddr,
-    /// Its cluster listener.
+    /// The address of its cluster listener.
     pub peer: SocketAddr,
-    /// Its id in the cluster, `n1`; empty until it has joined.
+    /// Its id in the cluster, such as `n1`; empty until it has joined.
     pub id: String,
     launch: Launch,
     state: State,
     proxy: Option<Proxy>,
-    // Unmounted after the process has been killed, which the state does.
+    // Declared after `state`, so that the process is killed before the disk is unmounted.
     disk: Option<SmallDisk>,
 }
 
 enum State {
     Running(Node),
     Paused(Node),
-    /// It is to come back.
+    /// Stopped, and expected to restart.
     Down,
-    /// It never comes back.
+    /// Permanently removed.
     Gone,
 }
 
 impl Cluster {
-    /// Starts the nodes, founds the cluster and waits until it is healthy.
+    /// Starts the nodes, bootstraps the cluster and waits until it is healthy.
     ///
     /// # Errors
     ///
-    /// When a node or a command fails, or the cluster does not become healthy in time.
+    /// Fails if a node or a command fails, or the cluster does not become healthy in time.
     pub async fn found(plan: Plan) -> Result<Self> {
         let Plan { nodes, place, directory, shared, shim, disk_mib, proxies, program } = plan;
         let clustered = nodes > 1;
@@ -133,7 +135,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Has every node lead a part of the groups, as they do after a while by themselves.
+    /// Balances group leadership across the nodes now, instead of waiting for the automatic
+    /// rebalancing.
     async fn spread(&self) -> Result<()> {
         if !self.plan.clustered {
             return Ok(());
@@ -159,7 +162,7 @@ impl Cluster {
         }
     }
 
-    /// A directory and a configuration for one more node.
+    /// Creates the directory and configuration for one more node, and returns its number.
     async fn prepare(&mut self) -> Result<u8> {
         let number = u8::try_from(self.members.len())?;
         self.place.grow(number)?;
@@ -206,17 +209,17 @@ impl Cluster {
         )
     }
 
-    /// Starts a new node that joins the cluster; gives its number.
+    /// Starts a new node, joins it to the cluster and returns its number.
     ///
     /// # Errors
     ///
-    /// When there is no token, or the node does not get ready.
+    /// Fails if no join token is issued or the node does not become ready.
     pub async fn join(&mut self) -> Result<u8> {
-        let door = self.running().context("no node runs")?;
+        let door = self.running().context("no node is running")?;
         self.join_at(door).await
     }
 
-    /// The same, by way of this node.
+    /// Starts a new node that joins through the node `contact`, and returns its number.
     ///
     /// # Errors
     ///
@@ -233,7 +236,7 @@ impl Cluster {
         let words = ["--join", &door.to_string(), "--token", token];
         member.launch.arguments = words.map(str::to_owned).to_vec();
         self.start(number).await?;
-        // Later starts need neither.
+        // Restarts need neither `--join` nor `--token`.
         self.member_mut(number).launch.arguments.clear();
         self.learn_id(number).await?;
         Ok(number)
@@ -258,11 +261,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// A node.
+    /// The node with this number.
     ///
     /// # Panics
     ///
-    /// When the number was never given.
+    /// Panics if no node has this number.
     #[must_use]
     pub fn member(&self, number: u8) -> &Member {
         &self.members[usize::from(number)]
@@ -278,7 +281,7 @@ impl Cluster {
         members.filter(|(member, _)| wanted(&member.state)).map(|(_, number)| number).collect()
     }
 
-    /// Nodes that run and are not paused.
+    /// The nodes that are running and not paused.
     #[must_use]
     pub fn all_running(&self) -> Vec<u8> {
         self.numbers(|state| matches!(state, State::Running(_)))
@@ -301,7 +304,7 @@ impl Cluster {
         found.and_then(|number| u8::try_from(number).ok())
     }
 
-    /// Listeners of all nodes that belong to the cluster.
+    /// The SMTP listeners of all nodes that belong to the cluster.
     #[must_use]
     pub fn listeners(&self) -> Vec<SocketAddr> {
         self.all().into_iter().map(|number| self.member(number).smtp).collect()
@@ -311,38 +314,38 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// When it fails.
+    /// Fails if `mtactl` fails.
     pub async fn mtactl(&self, number: u8, arguments: &[&str]) -> Result<String> {
         let Member { directory, launch, .. } = self.member(number);
         let mtad = launch.program.clone().unwrap_or_else(|| program("mtad"));
         mtactl_as(&mtad.with_file_name("mtactl"), directory, arguments).await
     }
 
-    /// The data that `mtactl --json` prints of a node.
+    /// Runs `mtactl --json` against a node and returns the `data` of its output.
     ///
     /// # Errors
     ///
-    /// When it fails.
+    /// Fails if `mtactl` fails.
     pub async fn json(&self, number: u8, arguments: &[&str]) -> Result<serde_json::Value> {
         json(&self.member(number).directory, arguments).await
     }
 
-    /// Gives a node a short message.
+    /// Submits a short message to a node.
     ///
     /// # Errors
     ///
-    /// When the node does not take it.
+    /// Fails if the node does not accept it.
     pub async fn give(&self, number: u8, to: &str) -> Result<()> {
         submit(self.member(number).smtp, &[to], "Subject: x\n\nhello").await.map(drop)
     }
 
-    /// Runs `mtactl` against nodes in turn until one answers.
+    /// Runs `mtactl` against one running node after another until it succeeds.
     ///
     /// # Errors
     ///
-    /// When none does; the error is that of the last.
+    /// Returns the last error if it fails on all nodes.
     pub async fn ask(&self, arguments: &[&str]) -> Result<String> {
-        let mut last = anyhow::anyhow!("no node runs");
+        let mut last = anyhow::anyhow!("no node is running");
         for number in self.all_running() {
             match self.mtactl(number, arguments).await {
                 Ok(text) => return Ok(text),
@@ -352,20 +355,20 @@ impl Cluster {
         Err(last)
     }
 
-    /// What the first node that answers says of the cluster.
+    /// The cluster status according to the first node that responds.
     ///
     /// # Errors
     ///
-    /// When none does.
+    /// Fails if no node responds.
     pub async fn status(&self) -> Result<Status> {
         Status::parse(&self.ask(&["--json", "cluster", "status"]).await?)
     }
 
-    /// What this node says of the cluster.
+    /// The cluster status according to this node.
     ///
     /// # Errors
     ///
-    /// When it does not answer.
+    /// Fails if the node does not respond.
     pub async fn status_of(&self, number: u8) -> Result<Status> {
         Status::parse(&self.mtactl(number, &["--json", "cluster", "status"]).await?)
     }
@@ -374,18 +377,18 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// When nobody leads it, or no node answers.
+    /// Fails if the group has no leader or no node responds.
     pub async fn leader(&self, group: &str) -> Result<u8> {
         let status = self.status().await?;
-        let leader = status.leader(group).with_context(|| format!("nobody leads {group}"))?;
-        self.by_id(leader).with_context(|| format!("{leader} is none of ours"))
+        let leader = status.leader(group).with_context(|| format!("{group} has no leader"))?;
+        self.by_id(leader).with_context(|| format!("{leader} is not a node of this cluster"))
     }
 
-    /// Recipients that are queued, as the cluster counts them.
+    /// The number of queued recipients that the cluster reports.
     ///
     /// # Errors
     ///
-    /// When no node answers.
+    /// Fails if no node responds.
     pub async fn queued(&self) -> Result<usize> {
         let reply: serde_json::Value =
             serde_json::from_str(&self.ask(&["--json", "status"]).await?)?;
@@ -399,13 +402,13 @@ impl Cluster {
     }
 }
 
-/// The name that a node says in `EHLO`.
+/// The host name that a node sends in `EHLO`.
 #[must_use]
 pub fn host_name(number: u8) -> String {
     format!("node{number}.cluster.example")
 }
 
-/// The node that says this name in `EHLO`.
+/// The node that sends this host name in `EHLO`.
 #[must_use]
 pub fn node_named(name: &str) -> Option<u8> {
     name.strip_prefix("node")?.strip_suffix(".cluster.example")?.parse().ok()
@@ -416,11 +419,11 @@ fn last_lines(text: &str, count: usize) -> String {
     lines[lines.len().saturating_sub(count)..].join("\n")
 }
 
-/// A fresh directory for a cluster, emptied of an earlier one.
+/// Creates an empty directory for a cluster, removing the files of any earlier run.
 ///
 /// # Errors
 ///
-/// When the earlier one cannot be removed.
+/// Fails if the old files cannot be removed.
 pub fn fresh_directory(name: &str) -> Result<PathBuf> {
     let directory = std::env::temp_dir().join(name);
     crate::disk::sweep(&directory);

@@ -1,4 +1,4 @@
-//! A file system of its own for a node, small enough to be filled.
+//! A private file system for a node, small enough that a test can fill it.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write as _};
@@ -7,37 +7,37 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-/// A file system in memory; it is unmounted when dropped.
+/// A tmpfs, which is unmounted when dropped.
 #[derive(Debug)]
 pub struct SmallDisk {
     path: PathBuf,
 }
 
 impl SmallDisk {
-    /// Mounts a file system of so many MiB on a directory.
+    /// Mounts a tmpfs of `mib` MiB on a directory.
     ///
     /// # Errors
     ///
-    /// When it cannot be mounted; that takes root.
+    /// Fails if mounting fails; it requires root.
     pub fn mount(path: &Path, mib: u32) -> Result<Self> {
         let size = format!("size={mib}m");
         let output = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &size, "chaos"])
             .arg(path)
             .output()
-            .context("there is no mount program")?;
+            .context("cannot run mount")?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         Ok(Self { path: path.to_owned() })
     }
 
-    /// Takes all the room that is left.
+    /// Fills all free space with a ballast file.
     ///
     /// # Errors
     ///
-    /// When writing fails for another reason.
+    /// Fails on any write error other than a full disk.
     pub fn fill(&self) -> Result<()> {
         let mut ballast = File::create(self.ballast())?;
-        // The last pieces are small, so that really nothing is left.
+        // Finish with small writes, so that no space at all is left.
         for size in [1 << 20, 4096, 1] {
             let piece = vec![0; size];
             loop {
@@ -51,11 +51,11 @@ impl SmallDisk {
         Ok(())
     }
 
-    /// Gives the room back.
+    /// Frees the space again.
     ///
     /// # Errors
     ///
-    /// When the file cannot be removed.
+    /// Fails if the ballast file cannot be removed.
     pub fn free(&self) -> Result<()> {
         Ok(fs::remove_file(self.ballast())?)
     }
@@ -71,7 +71,7 @@ impl Drop for SmallDisk {
     }
 }
 
-/// Unmounts what a killed process left mounted below a directory.
+/// Unmounts the file systems that a killed test process left mounted below a directory.
 pub fn sweep(directory: &Path) {
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
     let points = mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(Path::new);
@@ -79,6 +79,6 @@ pub fn sweep(directory: &Path) {
 }
 
 fn unmount(path: &Path) {
-    // Lazily: a process that was just killed may still hold a file.
+    // Unmount lazily, because a process that was just killed may still have a file open.
     let _ = Command::new("umount").arg("-l").arg(path).output();
 }

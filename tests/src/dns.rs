@@ -1,4 +1,5 @@
-//! A small name server: it knows a few A, MX, PTR and TXT records, and that nothing else exists.
+//! A minimal DNS server for tests. It serves a few A, MX, PTR and TXT records, and NXDOMAIN for all
+//! other names.
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -10,31 +11,31 @@ const TYPE_A: u16 = 1;
 const TYPE_PTR: u16 = 12;
 const TYPE_MX: u16 = 15;
 const TYPE_TXT: u16 = 16;
-/// A header and the reply's flags: an authoritative answer.
+/// The header flags of an authoritative response.
 const FLAGS: u16 = 0x8580;
 const SERVFAIL: u16 = 2;
 const NXDOMAIN: u16 = 3;
 
-/// What a name has.
+/// The records of a name.
 #[derive(Clone, Debug)]
 pub enum Entry {
-    /// An address.
+    /// An A record.
     Address(Ipv4Addr),
-    /// Mail exchangers with their preferences; `.` is the null MX.
+    /// MX hosts with their preferences; `.` is the null MX.
     Mx(Vec<(u16, &'static str)>),
-    /// A text of at most 255 bytes.
+    /// A TXT record of at most 255 bytes.
     Text(&'static str),
-    /// The name of the host whose address is the name.
+    /// A PTR record with this host name.
     Pointer(&'static str),
-    /// Questions about it fail.
+    /// Queries for the name fail with SERVFAIL.
     Broken,
 }
 
-/// Serves `zone` on a free port of loopback as long as the runtime lives.
+/// Serves `zone` on a free loopback port for as long as the runtime lives.
 ///
 /// # Errors
 ///
-/// When no port can be had.
+/// Fails if no port can be bound.
 pub async fn serve(zone: HashMap<&'static str, Entry>) -> Result<SocketAddr> {
     let socket = UdpSocket::bind("127.0.0.1:0").await?;
     let address = socket.local_addr()?;
@@ -42,7 +43,7 @@ pub async fn serve(zone: HashMap<&'static str, Entry>) -> Result<SocketAddr> {
         let mut packet = [0; 512];
         while let Ok((size, peer)) = socket.recv_from(&mut packet).await {
             if let Some(reply) = answer(&packet[..size], &zone) {
-                // A client that is gone asks nobody any more.
+                // A send error means that the client is gone.
                 let _ = socket.send_to(&reply, peer).await;
             }
         }
@@ -50,7 +51,7 @@ pub async fn serve(zone: HashMap<&'static str, Entry>) -> Result<SocketAddr> {
     Ok(address)
 }
 
-/// The reply; none to what is no question.
+/// Builds the response; `None` if the packet is not a query.
 fn answer(packet: &[u8], zone: &HashMap<&'static str, Entry>) -> Option<Vec<u8>> {
     let (mut labels, mut at) = (Vec::new(), 12);
     loop {
@@ -83,7 +84,7 @@ fn answer(packet: &[u8], zone: &HashMap<&'static str, Entry>) -> Option<Vec<u8>>
     }
     reply.extend(question);
     for data in records {
-        // The name of the question, by its place; class IN; one second to live.
+        // A compression pointer to the query name, then the type, class IN and a TTL of one second.
         reply.extend([0xc0, 12]);
         for word in [kind, 1, 0, 1, u16::try_from(data.len()).ok()?] {
             reply.extend(word.to_be_bytes());

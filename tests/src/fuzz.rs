@@ -1,8 +1,8 @@
-//! Inputs that are almost right, by the thousand, for whatever reads what others wrote.
+//! A mutation fuzzer for parsers of untrusted input: it generates thousands of nearly valid inputs.
 //!
-//! An input follows from a seed and its number alone, so that what a failing test prints makes the
-//! same input again. By default there are few of them, always the same; `make fuzz` sets
-//! `CONVOY_FUZZ_SECONDS` for as many as fit into that time, and another seed.
+//! Each input depends only on a seed and its number, so the values that a failing test prints
+//! reproduce it. By default a small, fixed set of inputs is used. `make fuzz` picks another seed
+//! and sets `CONVOY_FUZZ_SECONDS`, to run as many inputs as fit into that time.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
@@ -11,32 +11,33 @@ use convoy_base::clock::monotonic;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-/// Inputs of a target when no time is set.
+/// The number of inputs per target if no duration is set.
 const INPUTS: u64 = 3000;
-/// A target is left early after this time when none is set: machines may be busy.
+/// The time limit per target if no duration is set, in case the machine is busy.
 const USUAL: Duration = Duration::from_secs(20);
-/// Changes of one input at most.
+/// The maximum number of mutations per input.
 const CHANGES: usize = 8;
-/// Inputs are cut to this many bytes.
+/// Inputs are truncated to this many bytes.
 const LONGEST: usize = 128 << 10;
-/// One input may take so long; more means that its cost is not bounded by its length.
+/// The time limit for one input. Exceeding it means that the cost is not bounded by the input's
+/// length.
 const SLOWEST: Duration = Duration::from_secs(10);
 
-/// What a target is fed with.
+/// The material from which inputs are generated.
 #[derive(Clone, Copy, Debug)]
 pub struct Feed<'a> {
-    /// Inputs that are right, and that others are made of; at least one.
+    /// Valid inputs to mutate; there must be at least one.
     pub good: &'a [Vec<u8>],
-    /// Words of the language.
+    /// A dictionary of tokens of the input format, to insert.
     pub words: &'a [&'a str],
 }
 
-/// Feeds `target`, which panics when something is wrong. The time-outs and the seed come from the
+/// Fuzzes `target`, which must panic when it detects a bug. The duration and the seed come from the
 /// environment.
 ///
 /// # Panics
 ///
-/// When the target does, after the input was described, and when an input takes too long.
+/// Panics if the target panics or an input takes too long, after printing the input.
 pub fn feed(name: &str, feed: Feed<'_>, mut target: impl FnMut(&[u8])) {
     let number = |name: &str| std::env::var_os(name)?.to_str()?.parse::<u64>().ok();
     let (seed, first) =
@@ -55,7 +56,7 @@ pub fn feed(name: &str, feed: Feed<'_>, mut target: impl FnMut(&[u8])) {
         if ran.is_err() || at.elapsed() > SLOWEST {
             let number = first + fed;
             let shown = input.escape_ascii().to_string();
-            eprintln!("{name}: CONVOY_FUZZ_SEED={seed} CONVOY_FUZZ_FROM={number} makes\n{shown}");
+            eprintln!("{name}: CONVOY_FUZZ_SEED={seed} CONVOY_FUZZ_FROM={number} generates\n{shown}");
         }
         if let Err(panic) = ran {
             resume_unwind(panic);
@@ -66,7 +67,7 @@ pub fn feed(name: &str, feed: Feed<'_>, mut target: impl FnMut(&[u8])) {
     println!("{name}: {fed} inputs from seed {seed}");
 }
 
-/// The input of this number.
+/// Generates the input with this number.
 fn input(seed: u64, number: u64, feed: Feed<'_>) -> Vec<u8> {
     let mut random = StdRng::seed_from_u64(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ number);
     let mut bytes = one_of(&mut random, feed.good).cloned().unwrap_or_default();
@@ -93,7 +94,7 @@ fn change(random: &mut StdRng, bytes: &mut Vec<u8>, feed: Feed<'_>) {
         4 => drop(bytes.drain(at..end)),
         5 => bytes.truncate(at),
         6 => {
-            // A run again, once or many times over.
+            // Repeat a short run of bytes, once or many times.
             let run = bytes[at..short].to_vec();
             let times = if random.random_bool(0.1) { 1000 } else { 1 };
             drop(bytes.splice(at..at, run.repeat(times)));
@@ -115,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_input_follows_from_seed_and_number() {
+    fn inputs_are_determined_by_seed_and_number() {
         let good = [b"version: STSv1".to_vec(), b"mode: none".to_vec()];
         let feed = Feed { good: &good, words: &["mx:", "\n"] };
         let inputs: Vec<_> = (0..500).map(|number| input(1, number, feed)).collect();
@@ -127,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_is_wrong_is_found() {
+    fn a_buggy_target_is_detected() {
         let good = [b"abcdef".to_vec()];
         let wrong = || {
             feed("wrong", Feed { good: &good, words: &["!"] }, |input| {

@@ -1,5 +1,5 @@
-//! What a run with faults looked like from outside: values alone, gathered by the load source, the
-//! receivers and the harness, and judged by [`crate::laws`].
+//! The externally observed history of a run with faults. It is plain data, collected by the load
+//! generator, the receivers and the harness, and then checked against the invariants.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -23,63 +23,65 @@ impl fmt::Display for Recipient {
     }
 }
 
-/// How one try to hand a message to a node ended.
+/// The result of one attempt to submit a message to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// `250` to the final dot.
+    /// The node replied `250` to the final dot.
     Accepted,
-    /// A refusal before the message was sent, or `5xx` to the final dot: it must not be delivered.
+    /// The node rejected a command before the data, or replied `5xx` to the final dot. The message
+    /// must not be delivered.
     Refused(u16),
-    /// `4xx` to the final dot: the node could not say in time; the message may exist or not.
+    /// The node replied `4xx` to the final dot because it could not confirm the write in time. The
+    /// message may or may not be stored.
     Deferred(u16),
-    /// The connection broke after the final dot: the message may exist or not.
+    /// The connection broke after the final dot. The message may or may not be stored.
     Unknown,
-    /// The connection broke, or could not be had, before the final dot.
+    /// The connection failed or broke before the final dot.
     Unsent,
 }
 
 impl Answer {
-    /// Does nobody know whether the message was stored?
+    /// Whether it is unknown if the message was stored.
     #[must_use]
     pub const fn is_in_doubt(self) -> bool {
         matches!(self, Self::Deferred(_) | Self::Unknown)
     }
 }
 
-/// One try to hand a message to a node.
+/// One attempt to submit a message to a node.
 #[derive(Clone, Copy, Debug)]
 pub struct Attempt {
-    /// The node, by its number from 0.
+    /// The node's number, starting at 0.
     pub node: u8,
     /// When the final dot was about to be sent.
     pub dot: Option<At>,
-    /// When the answer came or the connection broke.
+    /// When the reply arrived or the connection broke.
     pub ended: At,
-    /// How it ended.
+    /// The result of the attempt.
     pub answer: Answer,
 }
 
-/// A message of the load source.
+/// A message that the load generator sent.
 #[derive(Clone, Debug)]
 pub struct Sent {
     /// Number of the message.
     pub id: u32,
     /// How many recipients it has.
     pub recipients: u16,
-    /// Those among them that the receiver refuses, whoever asks.
+    /// The recipients that the receiver always rejects.
     pub refused: Vec<u16>,
-    /// The tries, oldest first.
+    /// The submission attempts, oldest first.
     pub attempts: Vec<Attempt>,
 }
 
 impl Sent {
-    /// Was it answered `250`?
+    /// Whether any attempt got a `250` reply.
     #[must_use]
     pub fn is_accepted(&self) -> bool {
         self.attempts.iter().any(|attempt| attempt.answer == Answer::Accepted)
     }
 
-    /// Its recipients.
+    /// The message's recipients.
     pub fn recipients(&self) -> impl Iterator<Item = Recipient> + '_ {
         (0..self.recipients).map(|n| Recipient { id: self.id, n })
     }
@@ -88,147 +90,148 @@ impl Sent {
 /// A connection as a receiver saw it.
 #[derive(Clone, Copy, Debug)]
 pub struct Connection {
-    /// The receiver, by its number from 0.
+    /// The receiver's number, starting at 0.
     pub receiver: u8,
-    /// The node that opened it, if it said so.
+    /// The node that opened the connection, if it could be identified.
     pub node: Option<u8>,
     /// Address of the client.
     pub source: IpAddr,
-    /// When it was accepted.
+    /// When the connection was accepted.
     pub opened: At,
-    /// When the client said `QUIT`, or the connection ended.
+    /// When the client sent `QUIT` or the connection ended.
     pub ended: Option<At>,
-    /// `MAIL` commands that came without encryption.
+    /// The number of `MAIL` commands received in plaintext.
     pub mails_in_clear: u32,
 }
 
-/// A message that came to a receiver, up to its final dot.
+/// An SMTP transaction that a receiver saw through to the final dot.
 #[derive(Clone, Debug)]
 pub struct Transaction {
-    /// The receiver, by its number from 0.
+    /// The receiver's number, starting at 0.
     pub receiver: u8,
-    /// The node that sent it, if it said so.
+    /// The node that sent the message, if it could be identified.
     pub node: Option<u8>,
     /// Address of the client.
     pub source: IpAddr,
-    /// Recipients that were not refused.
+    /// The accepted recipients.
     pub recipients: Vec<Recipient>,
-    /// When `MAIL` came.
+    /// When `MAIL` was received.
     pub began: At,
-    /// When the final dot came.
+    /// When the final dot was received.
     pub dot: At,
     /// When the reply was written.
     pub replied: Option<At>,
-    /// The reply was, or would have been, `250`.
+    /// Whether the reply was, or would have been, `250`.
     pub taken: bool,
-    /// When the next message but one ended on this connection: a session has no more than
-    /// two results that are not on record.
+    /// When the second message after this one ended on the same connection. By then this result is
+    /// committed, because a session has at most two uncommitted results.
     pub recorded: Option<At>,
-    /// The body is the one that was sent.
+    /// Whether the body is the one that was sent.
     pub intact: bool,
-    /// It came over TLS.
+    /// Whether the message arrived over TLS.
     pub encrypted: bool,
 }
 
-/// A recipient that a node named to a receiver, whatever the answer.
+/// A `RCPT` command that a receiver saw, regardless of the reply.
 #[derive(Clone, Copy, Debug)]
 pub struct Tried {
-    /// The receiver, by its number from 0.
+    /// The receiver's number, starting at 0.
     pub receiver: u8,
     /// Address of the client.
     pub source: IpAddr,
-    /// When `RCPT` came.
+    /// When `RCPT` was received.
     pub at: At,
 }
 
-/// Something that was done to a node.
+/// A fault that the harness injected.
 #[derive(Clone, Debug)]
 pub struct Fault {
-    /// What, for people.
+    /// A human-readable description.
     pub what: String,
-    /// The node, by its number from 0; none when it may concern all.
+    /// The affected node's number, starting at 0; `None` if all nodes may be affected.
     pub node: Option<u8>,
-    /// When it began.
+    /// When the fault began.
     pub from: At,
-    /// When its effects on connections to receivers were over.
+    /// When its effects on connections to receivers ended.
     pub until: At,
-    /// The node lives on and cannot close its connections: receivers count them no more.
+    /// Whether the node is paused. It cannot close its connections then, so they no longer count
+    /// toward limits.
     pub frozen: bool,
 }
 
-/// A node was without a majority, for sure, between these moments.
+/// An interval during which a node certainly had no quorum.
 #[derive(Clone, Copy, Debug)]
 pub struct Minority {
-    /// The node, by its number from 0.
+    /// The node's number, starting at 0.
     pub node: u8,
-    /// When the majority was out of reach.
+    /// When the node lost contact with the majority.
     pub from: At,
-    /// When the way back was opened.
+    /// When the partition was healed.
     pub until: At,
 }
 
-/// What the cluster may do to a receiver, all nodes together.
+/// A cluster-wide limit on traffic to a receiver.
 #[derive(Clone, Copy, Debug)]
 pub struct Limit {
-    /// The receiver, by its number from 0.
+    /// The receiver's number, starting at 0.
     pub receiver: u8,
-    /// The limit is for this client address alone.
+    /// If set, the limit applies only to this client address.
     pub source: Option<IpAddr>,
-    /// What is limited.
+    /// The limited quantity and its maximum.
     pub rule: Rule,
 }
 
-/// What is limited.
+/// A limited quantity and its maximum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// Connections at a time.
+    /// Concurrent connections.
     Connections(u32),
-    /// Recipients tried in any such time.
+    /// Recipients attempted in any window of this length.
     Recipients(u32, Duration),
-    /// Connections opened in any such time.
+    /// Connections opened in any window of this length.
     Connects(u32, Duration),
 }
 
 /// The accounting files of one node, by name.
 #[derive(Clone, Debug)]
 pub struct Replica {
-    /// The node, by its number from 0.
+    /// The node's number, starting at 0.
     pub node: u8,
-    /// Names and contents, in order of the names.
+    /// File names and contents, sorted by name.
     pub files: Vec<(String, Vec<u8>)>,
 }
 
-/// A terminal row of the accounting files.
+/// An accounting row with a final result: a delivery or a bounce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// About whom.
+    /// The recipient that the row is about.
     pub recipient: Recipient,
-    /// It tells of a delivery, not of a bounce.
+    /// True for a delivery, false for a bounce.
     pub delivered: bool,
 }
 
-/// A whole run.
+/// Everything that was observed during a run.
 #[derive(Clone, Debug, Default)]
 pub struct History {
-    /// Messages of the load source.
+    /// The messages that the load generator sent.
     pub sent: Vec<Sent>,
     /// Connections to receivers.
     pub connections: Vec<Connection>,
-    /// Messages that came to receivers.
+    /// The transactions that the receivers saw.
     pub transactions: Vec<Transaction>,
-    /// Recipients that were named to receivers.
+    /// The `RCPT` commands that the receivers saw.
     pub tried: Vec<Tried>,
-    /// What was done.
+    /// The injected faults.
     pub faults: Vec<Fault>,
-    /// Nodes without a majority.
+    /// The intervals during which a node had no quorum.
     pub minorities: Vec<Minority>,
     /// Limits in force.
     pub limits: Vec<Limit>,
-    /// Receivers that must not get anything in clear.
+    /// The receivers that must not get anything in plaintext.
     pub encrypted_only: Vec<u8>,
-    /// Recipients that are still queued, at the end.
+    /// The number of recipients still queued at the end.
     pub queued: usize,
-    /// Terminal rows of the accounting files.
+    /// The delivery and bounce rows of the accounting files.
     pub rows: Vec<Row>,
     /// The accounting files, node by node.
     pub replicas: Vec<Replica>,

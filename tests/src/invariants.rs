@@ -1,14 +1,15 @@
-//! The laws that a cluster must keep whatever happens to its nodes, checked on what was seen from
-//! outside.
+//! The invariants that a cluster must maintain under any fault, checked against the externally
+//! observed history.
 //!
-//! 1. What was answered `250` is delivered, bounced or queued.
-//! 2. What was refused is never delivered.
-//! 3. A message comes twice only when a fault came between its final dot and the record of its
-//!    outcome.
-//! 4. Every outcome has one accounting row, and all replicas of the files are the same.
-//! 5. Limits hold over all nodes together.
-//! 6. Where encryption is required, nothing comes in clear.
-//! 7. No `250` without a majority.
+//! 1. Every message accepted with `250` is delivered, bounced or still queued.
+//! 2. A rejected message is never delivered.
+//! 3. A message is delivered twice only if a fault occurred between its final dot and the commit of
+//!    its result.
+//! 4. Every result has exactly one accounting row, and all replicas of the accounting files are
+//!    identical.
+//! 5. Limits hold across the whole cluster.
+//! 6. Nothing is sent in plaintext where TLS is required.
+//! 7. No node replies `250` without a quorum.
 
 mod accounting;
 mod limits;
@@ -19,48 +20,48 @@ use std::fmt;
 pub use self::limits::Peak;
 use crate::history::{At, Fault, History, Recipient, Transaction};
 
-/// The law that was broken.
+/// The invariant that was violated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Law {
-    /// An accepted message is gone, or came changed.
+    /// An accepted message was lost or arrived corrupted.
     NothingLost,
-    /// A refused message came.
+    /// A rejected message was delivered.
     RefusedStaysOut,
-    /// A message came twice without a reason.
+    /// A message was delivered twice, and no fault explains it.
     NoDuplicates,
-    /// An accounting row is missing, twice, or not the same everywhere.
+    /// An accounting row is missing, duplicated, or differs between replicas.
     RowsOnce,
-    /// The cluster did more to a receiver than it may.
+    /// The cluster exceeded a limit for a receiver.
     Limits,
-    /// Something came in clear.
+    /// Mail was sent in plaintext although TLS was required.
     Encrypted,
-    /// `250` without a majority.
+    /// A node replied `250` without a quorum.
     Quorum,
-    /// A node that was drained refused mail otherwise than by `421`.
+    /// A draining node rejected mail with a code other than `421`.
     Drain,
 }
 
-/// One broken law.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which.
+    /// The violated invariant.
     pub law: Law,
-    /// How, for people.
+    /// A human-readable description.
     pub what: String,
-    /// Whom it concerns; the first hundred.
+    /// The affected recipients, limited to the first hundred.
     pub recipients: Vec<Recipient>,
 }
 
 impl Violation {
     const MOST: usize = 100;
 
-    /// A violation that concerns nobody in particular.
+    /// A violation that is not about specific recipients.
     #[must_use]
     pub fn new(law: Law, what: impl Into<String>) -> Self {
         Self { law, what: what.into(), recipients: Vec::new() }
     }
 
-    /// A violation that concerns these; none when there are none.
+    /// A violation that affects these recipients; `None` if the list is empty.
     #[must_use]
     pub fn about(law: Law, what: &str, recipients: &[Recipient]) -> Option<Self> {
         let shown = recipients.iter().take(Self::MOST).copied().collect();
@@ -79,14 +80,15 @@ impl fmt::Display for Violation {
     }
 }
 
-/// How exact the harness is.
+/// Tolerances for the timing uncertainty of the harness.
 #[derive(Clone, Copy, Debug)]
 pub struct Tolerance {
-    /// A node has recorded an outcome at the latest so long after the reply. Only for sessions that
-    /// send little after it: what they send tells it sooner.
+    /// The time after a reply within which a node is assumed to have committed the result. It
+    /// matters only for sessions that send little afterwards, because further messages prove the
+    /// commit sooner.
     pub settle: At,
-    /// A receiver may see the end of one connection so much after the begin of the next, and two
-    /// events so much closer together than they were.
+    /// The timing error of a receiver. It may see a connection end this long after the next one
+    /// starts, and two events this much closer together than they were.
     pub skew: At,
 }
 
@@ -96,49 +98,51 @@ impl Default for Tolerance {
     }
 }
 
-/// Counts of a run; recipients unless said otherwise.
+/// The counts of a run. They count recipients unless stated otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
-    /// Answered `250`.
+    /// Recipients accepted with `250`.
     pub accepted: usize,
-    /// Accepted, and came to a receiver.
+    /// Accepted recipients that reached a receiver.
     pub delivered: usize,
-    /// Accepted, and have a row that tells of a bounce.
+    /// Accepted recipients that have a bounce row.
     pub bounced: usize,
-    /// Still queued at the end.
+    /// Recipients still queued at the end.
     pub queued: usize,
-    /// Accepted, and nothing of all that.
+    /// Accepted recipients that were not delivered, bounced or queued.
     pub lost: usize,
-    /// Lost with a damaged store of a single node, for which `mtad --salvage` reported a loss.
+    /// Recipients lost with the damaged store of a single node, where `mtad --salvage` reported a
+    /// loss.
     pub lost_and_reported: usize,
-    /// Nobody answered, or `4xx` to the final dot.
+    /// Recipients whose final dot got no reply or a `4xx` reply.
     pub in_doubt: usize,
-    /// Came once more than needed, and the sender did not repeat it.
+    /// Extra deliveries that were not caused by a resubmission.
     pub duplicates: usize,
-    /// Came once more because the load source had to send it again.
+    /// Extra deliveries caused by the load generator resubmitting a message.
     pub repeated: usize,
-    /// Transactions between final dot and recorded outcome at the faults.
+    /// Transactions that were between the final dot and the commit of their result when a fault
+    /// occurred.
     pub in_flight: usize,
-    /// Terminal accounting rows.
+    /// Delivery and bounce rows in the accounting files.
     pub rows: usize,
-    /// Outcomes without a row.
+    /// Results without an accounting row.
     pub rows_missing: usize,
-    /// Outcomes with more than one.
+    /// Results with more than one accounting row.
     pub rows_twice: usize,
-    /// The most of everything that is limited.
+    /// The peak value observed for each limit.
     pub peaks: Vec<Peak>,
 }
 
-/// What the checker says.
+/// The result of checking the invariants.
 #[derive(Clone, Debug)]
 pub struct Judgement {
-    /// Counts.
+    /// The counts of the run.
     pub figures: Figures,
-    /// Broken laws; none when all is well.
+    /// The violations; empty if all invariants hold.
     pub violations: Vec<Violation>,
 }
 
-/// Checks all laws.
+/// Checks all invariants.
 #[must_use]
 pub fn judge(history: &History, tolerance: Tolerance) -> Judgement {
     let mut figures = Figures::default();
@@ -150,11 +154,12 @@ pub fn judge(history: &History, tolerance: Tolerance) -> Judgement {
     Judgement { figures, violations }
 }
 
-/// Could the sender's node not have recorded the outcome of this transaction when the fault came?
+/// Whether the sending node may not yet have committed this transaction's result when the fault
+/// occurred.
 ///
-/// A session has two outcomes on their way to the record at most, so the end of the next message but
-/// one before the fault proves that this one is there. A session that sends less is believed to have
-/// recorded it within the tolerance.
+/// A session has at most two uncommitted results, so if the second message after this one ended
+/// before the fault, this result was committed. A session that sends less is assumed to have
+/// committed it within the tolerance.
 #[must_use]
 pub fn is_in_flight(transaction: &Transaction, fault: &Fault, tolerance: Tolerance) -> bool {
     let concerned = fault.node.is_none() || transaction.node.is_none();
@@ -171,7 +176,7 @@ fn encrypted(history: &History) -> Vec<Violation> {
     let recipients: Vec<_> = messages.flat_map(|t| t.recipients.iter().copied()).collect();
     let law = Law::Encrypted;
     let mut found: Vec<_> =
-        Violation::about(law, "came in clear", &recipients).into_iter().collect();
+        Violation::about(law, "sent in plaintext", &recipients).into_iter().collect();
     let envelopes: u32 = history
         .connections
         .iter()
@@ -179,7 +184,7 @@ fn encrypted(history: &History) -> Vec<Violation> {
         .map(|connection| connection.mails_in_clear)
         .sum();
     if envelopes > 0 {
-        found.push(Violation::new(law, format!("{envelopes} envelopes in clear")));
+        found.push(Violation::new(law, format!("{envelopes} envelopes sent in plaintext")));
     }
     found
 }
@@ -198,7 +203,7 @@ fn quorum(history: &History) -> Option<Violation> {
     };
     let wrong = history.sent.iter().filter(|sent| without(sent));
     let recipients: Vec<_> = wrong.flat_map(crate::history::Sent::recipients).collect();
-    Violation::about(Law::Quorum, "accepted by a node that had no majority", &recipients)
+    Violation::about(Law::Quorum, "accepted by a node that had no quorum", &recipients)
 }
 
 #[cfg(test)]

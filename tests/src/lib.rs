@@ -1,6 +1,6 @@
-//! What whole-node tests and the demonstration share: certificates, a receiving SMTP server that
-//! behaves as told, a sending client, and a node in a directory of its own. `bench` measures, with a
-//! source and a receiver that are made for speed.
+//! The support library for integration tests and the demo: certificates, a scriptable SMTP sink, an
+//! SMTP client, and nodes that run in their own directories. `bench` is the benchmark, with a
+//! source and a sink optimized for speed.
 
 pub mod bench;
 pub mod certificates;

@@ -1,5 +1,5 @@
-//! A load source: many connections to several nodes at once, and a record of how every message
-//! was answered.
+//! A load generator: it sends over many connections to several nodes at once, and records the
+//! result of every submission.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -18,49 +18,49 @@ use crate::client::Client;
 use crate::history::{Answer, At, Attempt, Recipient, Sent};
 use crate::test_message::{self, Kind};
 
-/// How messages come.
+/// How messages are paced.
 #[derive(Clone, Copy, Debug)]
 pub enum Pace {
-    /// Each connection sends the next message when the last is answered.
+    /// Closed loop: each connection sends the next message after the reply to the previous one.
     Closed,
-    /// So many messages a second over all connections, whether or not earlier ones are answered;
-    /// the source falls behind by one second at most and then lets messages out.
+    /// Open loop: this many messages per second over all connections, regardless of replies. The
+    /// generator falls behind by at most one second, and skips any further sending slots.
     Open(f64),
 }
 
 /// What to send, and how.
 #[derive(Clone)]
 pub struct Load {
-    /// Listeners of the nodes, in order of their numbers.
+    /// The SMTP listeners, in order of node number.
     pub nodes: Vec<SocketAddr>,
-    /// Speaks STARTTLS with this configuration and server name.
+    /// If set, STARTTLS is used with this configuration and server name.
     pub tls: Option<(Arc<rustls::ClientConfig>, String)>,
-    /// Connections at a time, dealt out to the nodes in turn.
+    /// The number of concurrent connections, assigned to the nodes round-robin.
     pub connections: usize,
-    /// Messages over one connection.
+    /// Messages per connection.
     pub per_connection: u32,
-    /// Recipient domains; the recipients of a message go to them in turn.
+    /// The recipient domains, which a message's recipients use round-robin.
     pub domains: Vec<String>,
-    /// Recipients of a message.
+    /// The range for the number of recipients per message.
     pub recipients: RangeInclusive<u16>,
-    /// Sizes of bodies in bytes, each as likely as the others.
+    /// Body sizes in bytes, chosen with equal probability.
     pub sizes: Vec<usize>,
-    /// Share of recipients that the receiver is to refuse, from 0 to 1.
+    /// The fraction of recipients that the receiver will reject, from 0 to 1.
     pub bounces: f64,
-    /// When the next message comes.
+    /// How messages are paced.
     pub pace: Pace,
-    /// How often a message is sent again that was not answered `250`.
+    /// The maximum number of retries for a message that did not get a `250` reply.
     pub retries: u32,
-    /// A connection that cannot be had goes to the next node instead.
+    /// Whether a connection moves on to the next node after a failure.
     pub moves_on: bool,
-    /// Messages in all.
+    /// The total number of messages.
     pub most: u32,
-    /// For sizes, recipients and bounces.
+    /// The seed for sizes, recipients and bounces.
     pub seed: u64,
 }
 
 impl Load {
-    /// Small messages over a few kept connections as fast as they are answered.
+    /// A default load: small messages over a few persistent connections, in a closed loop.
     #[must_use]
     pub fn new(nodes: Vec<SocketAddr>, domains: &[&str], most: u32) -> Self {
         Self {
@@ -97,15 +97,15 @@ struct Shared {
     accepted: AtomicU32,
 }
 
-/// How long one step of a session may take.
+/// The timeout for one step of a session.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two tries to get a connection.
+/// The delay between connection attempts.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How often an open loop lets messages go.
+/// How often the open loop releases messages.
 const TICK: Duration = Duration::from_millis(20);
 
 impl Source {
-    /// Starts the load; all its times count from `start`.
+    /// Starts the load. All recorded times are relative to `start`.
     #[must_use]
     pub fn start(load: Load, start: Instant) -> Self {
         let shared = Arc::new(Shared {
@@ -127,19 +127,19 @@ impl Source {
         Self { shared, workers }
     }
 
-    /// Messages answered `250` so far.
+    /// The number of messages accepted with `250` so far.
     #[must_use]
     pub fn accepted(&self) -> u32 {
         self.shared.accepted.load(Ordering::SeqCst)
     }
 
-    /// All messages that have been dealt with so far.
+    /// The records of all messages that are finished so far.
     #[must_use]
     pub fn sent(&self) -> Vec<Sent> {
-        self.shared.sent.lock().expect("no holder panics").clone()
+        self.shared.sent.lock().expect("the lock is not poisoned").clone()
     }
 
-    /// Stops after the messages that are on their way, and gives the record.
+    /// Stops after the messages in flight, and returns the records.
     pub async fn stop(mut self) -> Vec<Sent> {
         self.shared.stop.store(true, Ordering::SeqCst);
         self.shared.permits.close();
@@ -147,7 +147,7 @@ impl Source {
         self.sent()
     }
 
-    /// Waits until all messages are sent, and gives the record.
+    /// Waits until all messages are sent, and returns the records.
     pub async fn finish(mut self) -> Vec<Sent> {
         while self.workers.join_next().await.is_some() {}
         self.sent()
@@ -163,7 +163,7 @@ impl Shared {
         self.stop.load(Ordering::SeqCst)
     }
 
-    /// The number of the next message; none when all are sent.
+    /// The number of the next message; `None` when all are sent.
     async fn next(&self) -> Option<u32> {
         if let Pace::Open(_) = self.load.pace {
             self.permits.acquire().await.ok()?.forget();
@@ -191,10 +191,10 @@ async fn pace(shared: Arc<Shared>, rate: f64) {
     }
 }
 
-/// A message to be sent: its recipients' addresses and its text.
+/// A message to send: its recipient addresses and its content.
 struct Parcel {
     to: Vec<String>,
-    /// Recipients that the receiver refuses.
+    /// The recipients that the receiver will reject.
     refused: Vec<u16>,
     text: String,
 }
@@ -215,7 +215,7 @@ fn parcel(load: &Load, id: u32) -> Parcel {
     Parcel { to, refused, text: test_message::text(id, size) }
 }
 
-/// One connection after another until all is sent.
+/// A worker that sends messages, reconnecting as needed, until all are sent.
 async fn work(shared: Arc<Shared>, number: usize) {
     let mut link = Link { shared: &shared, node: number % shared.load.nodes.len(), open: None };
     while let Some(id) = shared.next().await {
@@ -234,7 +234,7 @@ async fn work(shared: Arc<Shared>, number: usize) {
         }
         let recipients = u16::try_from(parcel.to.len()).unwrap_or(u16::MAX);
         let sent = Sent { id, recipients, refused: parcel.refused, attempts };
-        shared.sent.lock().expect("no holder panics").push(sent);
+        shared.sent.lock().expect("the lock is not poisoned").push(sent);
     }
     link.close().await;
 }
@@ -283,7 +283,7 @@ impl Link<'_> {
 
     async fn close(&mut self) {
         if let Some((mut client, _)) = self.open.take() {
-            // The server may have closed first; that is as good.
+            // Errors are ignored, because the server may have closed the connection first.
             let _ = client.send("QUIT").await;
             let _ = tokio::time::timeout(PAUSE, client.reply()).await;
         }

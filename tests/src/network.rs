@@ -1,8 +1,9 @@
-//! Network namespaces, one per node, on one bridge: nodes can be cut off from each other in either
-//! direction, and the host, with load source and receivers, still reaches them all.
+//! Network namespaces, one per node, on a common bridge. Nodes can be partitioned from each other
+//! in either direction, while the host, which runs the load generator and the receivers, still
+//! reaches them all.
 //!
-//! Everything is named after this process and removed with it; what a killed process left behind
-//! is removed by the next one.
+//! All resources are named after this process and removed when it ends. Those left behind by a
+//! killed process are removed by the next one.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -27,11 +28,11 @@ pub struct Network {
 }
 
 impl Network {
-    /// Says why namespaces cannot be used here.
+    /// Checks whether network namespaces can be used on this machine.
     ///
     /// # Errors
     ///
-    /// The reason.
+    /// Returns the reason if they cannot.
     pub fn available() -> Result<(), String> {
         if !rustix::process::geteuid().is_root() {
             return Err("network namespaces need root".to_owned());
@@ -42,19 +43,19 @@ impl Network {
                 return Err(format!("the program {tool} is missing"));
             }
         }
-        // A sandbox may forbid it even to root.
+        // A sandbox may forbid namespaces even for root.
         let probe = format!("{PREFIX}{}p", std::process::id());
-        ip(&["netns", "add", &probe]).map_err(|error| format!("no namespaces here: {error:#}"))?;
+        ip(&["netns", "add", &probe]).map_err(|error| format!("cannot create a network namespace: {error:#}"))?;
         let rules = in_space(&probe, &["nft", "list", "ruleset"]);
         ip(&["netns", "del", &probe]).map_err(|error| format!("{error:#}"))?;
-        rules.map_err(|error| format!("no packet filter here: {error:#}"))
+        rules.map_err(|error| format!("cannot use the packet filter: {error:#}"))
     }
 
-    /// A bridge on a free network.
+    /// Creates a bridge on an unused subnet.
     ///
     /// # Errors
     ///
-    /// When the bridge cannot be made.
+    /// Fails if the bridge cannot be created.
     pub fn new() -> Result<Self> {
         sweep();
         let number = NEXT.fetch_add(1, Ordering::SeqCst);
@@ -82,23 +83,23 @@ impl Network {
         IpAddr::V4(Ipv4Addr::new(a, b, c, last))
     }
 
-    /// Where load source and receivers are.
+    /// The host's address on the bridge, where the load generator and the receivers run.
     #[must_use]
     pub fn host(&self) -> IpAddr {
         self.on(HOST)
     }
 
-    /// Address of a node, by its number from 0.
+    /// The address of a node; nodes are numbered from 0.
     #[must_use]
     pub fn address(&self, node: u8) -> IpAddr {
         self.on(node + 1)
     }
 
-    /// Gives a node that has been made one more address, by its last number; gives the address.
+    /// Adds an address with the last octet `last` to an existing node, and returns it.
     ///
     /// # Errors
     ///
-    /// When it cannot be added.
+    /// Fails if the address cannot be added.
     pub fn give(&self, node: u8, last: u8) -> Result<IpAddr> {
         let address = self.on(last);
         let space = self.space(node);
@@ -106,17 +107,17 @@ impl Network {
         Ok(address)
     }
 
-    /// Words before a command that make it run in a node's namespace.
+    /// The command prefix that runs a program in a node's namespace.
     #[must_use]
     pub fn before(&self, node: u8) -> Vec<String> {
         ["ip", "netns", "exec", &self.space(node)].map(str::to_owned).to_vec()
     }
 
-    /// Makes the namespaces up to this node.
+    /// Creates the namespaces up to and including this node's.
     ///
     /// # Errors
     ///
-    /// When one cannot be made.
+    /// Fails if a namespace cannot be created.
     pub fn grow(&mut self, node: u8) -> Result<()> {
         while self.spaces <= node {
             self.add(self.spaces)?;
@@ -143,17 +144,18 @@ impl Network {
         Ok(())
     }
 
-    /// Packets from node `from` no longer reach node `to`. The other direction stays open.
+    /// Drops packets from node `from` to node `to`. The other direction stays open.
     ///
     /// # Errors
     ///
-    /// When the packet filter refuses the rule.
+    /// Fails if the packet filter rejects the rule.
     pub fn cut(&mut self, from: u8, to: u8) -> Result<()> {
         self.cuts.push((from, to));
         self.filter(to)
     }
 
-    /// Cuts both directions between every node of `one` and every node of `other`.
+    /// Partitions the network: drops packets in both directions between the nodes in `one` and
+    /// those in `other`.
     ///
     /// # Errors
     ///
@@ -168,11 +170,11 @@ impl Network {
         Ok(())
     }
 
-    /// Every node reaches every other again.
+    /// Restores connectivity between all nodes.
     ///
     /// # Errors
     ///
-    /// When the packet filter refuses.
+    /// Fails if the packet filter rejects the change.
     pub fn heal(&mut self) -> Result<()> {
         let mut concerned: Vec<u8> = self.cuts.drain(..).map(|(_, to)| to).collect();
         concerned.sort_unstable();
@@ -180,13 +182,13 @@ impl Network {
         concerned.into_iter().try_for_each(|node| self.filter(node))
     }
 
-    /// Sets the rules of a node's namespace as the cuts say.
+    /// Rewrites the packet filter rules of a node's namespace to match the current cuts.
     fn filter(&self, node: u8) -> Result<()> {
         let from = self.cuts.iter().filter(|(_, to)| *to == node).map(|(from, _)| *from);
         let rules: String =
             from.map(|from| format!("ip saddr {} drop\n", self.address(from))).collect();
         let chain = "type filter hook input priority 0; policy accept;";
-        // Older versions want the end of a line after every brace.
+        // Older versions of nft require a newline after every brace.
         let text = format!(
             "table inet chaos {{}}\nflush table inet chaos\ndelete table inet chaos\n\
              table inet chaos {{\nchain input {{\n{chain}\n{rules}}}\n}}\n"
@@ -198,14 +200,14 @@ impl Network {
 impl Drop for Network {
     fn drop(&mut self) {
         for node in 0..=self.spaces {
-            // A namespace that was never made cannot be removed.
+            // Errors are ignored, because the namespace may never have been created.
             let _ = ip(&["netns", "del", &self.space(node)]);
         }
         let _ = ip(&["link", "del", &self.bridge()]);
     }
 }
 
-/// Removes what processes left behind that are gone.
+/// Removes the namespaces and links left behind by processes that no longer exist.
 pub fn sweep() {
     let spaces = std::fs::read_dir("/run/netns").into_iter().flatten();
     let links = std::fs::read_dir("/sys/class/net").into_iter().flatten();
@@ -220,7 +222,7 @@ pub fn sweep() {
     }
 }
 
-/// Is this the name of something whose process is gone?
+/// Whether this namespace or link belongs to a test process that no longer exists.
 fn is_orphan(name: &str) -> bool {
     let digits: String = name
         .strip_prefix(PREFIX)
@@ -231,7 +233,7 @@ fn is_orphan(name: &str) -> bool {
     !digits.is_empty() && !Path::new("/proc").join(digits).exists()
 }
 
-/// The first three numbers of a network that no interface and no route has.
+/// The first three octets of a /24 subnet that no interface or route uses.
 fn free_base() -> Result<[u8; 3]> {
     let output = Command::new("ip").args(["-4", "route", "show", "table", "all"]).output()?;
     let routes = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -1,4 +1,4 @@
-//! A real `mtad` in a directory of its own.
+//! Runs a real `mtad` process in its own directory.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -16,56 +16,56 @@ use tokio::process::{Child, ChildStdout, Command};
 use crate::client::submit;
 use crate::rows::{self, Row};
 
-/// How long a node may take to get ready or to stop.
+/// How long a node may take to become ready or to stop.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A running node; it is killed when dropped.
 pub struct Node {
-    /// Directory with configuration, spool, accounting files and the socket of `mtactl`.
+    /// The directory with the configuration, spool, accounting files and admin socket.
     pub directory: PathBuf,
     /// SMTP listeners in the order of the configuration.
     pub listeners: Vec<SocketAddr>,
     /// Listeners for submissions over HTTP, in the order of the configuration.
     pub api: Vec<SocketAddr>,
-    /// `health-listener`.
+    /// The address of the `health-listener`.
     pub health: Option<SocketAddr>,
     child: Child,
     output: Lines<BufReader<ChildStdout>>,
 }
 
-/// How to start a node on a directory that has its configuration already.
+/// How to start a node in a directory that already contains its configuration.
 #[derive(Clone, Debug, Default)]
 pub struct Launch {
-    /// Its directory.
+    /// The node's directory.
     pub directory: PathBuf,
-    /// Words of the command line before the program: it is run by what they name.
+    /// A command prefix that runs the binary, such as `ip netns exec NAME`.
     pub before: Vec<String>,
-    /// Arguments besides the configuration.
+    /// Arguments in addition to `--config`.
     pub arguments: Vec<String>,
-    /// Environment besides the inherited one.
+    /// Additional environment variables.
     pub environment: Vec<(String, String)>,
-    /// Another program than `mtad`.
+    /// An alternative binary to run instead of this build's `mtad`.
     pub program: Option<PathBuf>,
 }
 
-/// The error of a start when `mtad` exits before it is ready.
+/// The error returned when `mtad` exits before it is ready.
 #[derive(Debug)]
 pub struct EarlyExit {
-    /// How it ended.
+    /// The exit status.
     pub status: ExitStatus,
-    /// Its standard error.
+    /// The process's standard error output.
     pub stderr: String,
 }
 
 impl std::fmt::Display for EarlyExit {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "mtad ended before it was ready:\n{}({})", self.stderr, self.status)
+        write!(f, "mtad exited before it was ready:\n{}({})", self.stderr, self.status)
     }
 }
 
 impl std::error::Error for EarlyExit {}
 
-/// The directives that every test node needs: spool, log and administration in its directory.
+/// The directives that every test node needs: the spool, log and admin socket in its directory.
 #[must_use]
 pub fn base_config(directory: &Path) -> String {
     let directory = directory.display();
@@ -80,14 +80,14 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// When the program cannot be started or ends early; the error holds what it printed.
+    /// Fails if `mtad` cannot be started or exits early; the error contains its output.
     pub async fn start(directory: &Path, config: &str) -> Result<Self> {
         let text = format!("{}{config}", base_config(directory));
         std::fs::write(directory.join("config"), text)?;
         Self::restart(directory).await
     }
 
-    /// Starts a node on a directory that has its configuration already.
+    /// Starts a node in a directory that already contains its configuration.
     ///
     /// # Errors
     ///
@@ -96,7 +96,8 @@ impl Node {
         Self::restart_with(directory, &[]).await
     }
 
-    /// The same with more arguments.
+    /// Starts a node in a directory that already contains its configuration, with additional
+    /// arguments.
     ///
     /// # Errors
     ///
@@ -107,7 +108,7 @@ impl Node {
         Self::launch(&Launch { directory, arguments, ..Launch::default() }).await
     }
 
-    /// Starts a node and waits until it accepts mail, or says what it is waiting for.
+    /// Starts a node and waits until it accepts mail or reports what it is waiting for.
     ///
     /// # Errors
     ///
@@ -140,7 +141,7 @@ impl Node {
         };
         tokio::time::timeout(PATIENCE, node.wait_until_ready())
             .await
-            .context("mtad did not get ready in time")??;
+            .context("mtad did not become ready in time")??;
         Ok(node)
     }
 
@@ -156,7 +157,8 @@ impl Node {
             if let Some(address) = line.strip_prefix("mtad: health on ") {
                 self.health = Some(address.parse().with_context(|| line.clone())?);
             }
-            // A node that waits for a quorum or a configuration gets them from the test.
+            // A node that is waiting for a quorum or a configuration also counts as started,
+            // because the test must supply them.
             if line == "mtad: ready" || line.starts_with("mtad: not ready: ") {
                 return Ok(());
             }
@@ -166,17 +168,17 @@ impl Node {
         Err(EarlyExit { status, stderr }.into())
     }
 
-    /// The process.
+    /// The process id.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.child.id()
     }
 
-    /// SIGKILL, and waits for the end.
+    /// Sends SIGKILL and waits for the exit.
     ///
     /// # Errors
     ///
-    /// When the process cannot be waited for.
+    /// Fails if waiting for the process fails.
     pub async fn kill(mut self) -> Result<()> {
         self.child.kill().await?;
         Ok(())
@@ -186,59 +188,60 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// When the process has ended.
+    /// Fails if the process has exited.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         let pid = self.child.id().and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?));
-        kill_process(pid.context("mtad has ended already")?, signal)?;
+        kill_process(pid.context("mtad has already exited")?, signal)?;
         Ok(())
     }
 
-    /// How it ended; none while it runs.
+    /// The exit status; `None` while the process is running.
     ///
     /// # Errors
     ///
-    /// When the system does not tell.
+    /// Fails if the status cannot be queried.
     pub fn ended(&mut self) -> Result<Option<ExitStatus>> {
         Ok(self.child.try_wait()?)
     }
 
-    /// SIGTERM, and waits for an orderly end.
+    /// Sends SIGTERM and waits for a graceful shutdown.
     ///
     /// # Errors
     ///
-    /// When it does not end in time, or with an error.
+    /// Fails if the process does not exit in time, or exits with an error.
     pub async fn stop(mut self) -> Result<()> {
         self.signal(Signal::TERM)?;
         let status = tokio::time::timeout(PATIENCE, self.child.wait())
             .await
             .context("mtad did not stop in time")??;
-        anyhow::ensure!(status.success(), "mtad ended with {status}");
+        anyhow::ensure!(status.success(), "mtad exited with {status}");
         Ok(())
     }
 
-    /// Runs `mtactl` against this node and gives its standard output.
+    /// Runs `mtactl` against this node and returns its standard output.
     ///
     /// # Errors
     ///
-    /// When it fails; the error holds what it printed.
+    /// Fails if `mtactl` fails; the error contains its output.
     pub async fn mtactl(&self, arguments: &[&str]) -> Result<String> {
         mtactl(&self.directory, arguments).await
     }
 
-    /// The data that `mtactl --json` prints of this node.
+    /// Runs `mtactl --json` against this node and returns the `data` of its output.
     ///
     /// # Errors
     ///
-    /// When it fails.
+    /// Fails if `mtactl` fails.
     pub async fn json(&self, arguments: &[&str]) -> Result<Value> {
         json(&self.directory, arguments).await
     }
 
-    /// What the node answers on its `health-listener`: status line and headers, then the body.
+    /// Sends a GET request to the `health-listener` and returns the raw response: status line,
+    /// headers and body.
     ///
     /// # Errors
     ///
-    /// When it has none, or does not answer.
+    /// Fails if there is no such listener or it does not respond.
     pub async fn ask_health(&self, path: &str) -> Result<String> {
         let address = self.health.context("no health-listener is configured")?;
         let mut stream = TcpStream::connect(address).await?;
@@ -249,35 +252,35 @@ impl Node {
         Ok(answer)
     }
 
-    /// Gives the node a short message with these header lines, each with its line end.
+    /// Submits a short message with these header lines, each of which must end in a newline.
     ///
     /// # Errors
     ///
-    /// When the node does not take it.
+    /// Fails if the node does not accept it.
     pub async fn give(&self, to: &str, headers: &str) -> Result<()> {
         let text = format!("{headers}Subject: x\n\nhello");
         submit(self.listeners[0], &[to], &text).await.map(drop)
     }
 
-    /// Waits for the row of this type and recipient in the files `acct`.
+    /// Waits for the row with this type and recipient in the `acct` accounting files.
     ///
     /// # Errors
     ///
-    /// When it does not come.
+    /// Fails if the row does not appear in time.
     pub async fn row(&self, kind: &str, rcpt: &str) -> Result<Row> {
         self.find_row(rcpt, |row| row["type"] == kind && row["rcpt"] == rcpt).await
     }
 
-    /// Waits for the first row that satisfies `wanted` in the files `acct`.
+    /// Waits for the first row that satisfies `wanted` in the `acct` accounting files.
     ///
     /// # Errors
     ///
-    /// When it does not come; `what` says what was waited for.
+    /// Fails if none appears in time; `what` describes the row in the error.
     pub async fn find_row(&self, what: &str, wanted: impl Fn(&Row) -> bool) -> Result<Row> {
         let found = eventually(what, async || {
             rows::read(&self.directory, "acct").ok()?.into_iter().find(&wanted)
         });
-        found.await.with_context(|| format!("the log says:\n{}", self.log()))
+        found.await.with_context(|| format!("the node's log:\n{}", self.log()))
     }
 
     /// The node's log so far.
@@ -287,11 +290,11 @@ impl Node {
     }
 }
 
-/// Runs `mtactl` against the node in `directory` and gives its standard output.
+/// Runs `mtactl` against the node in `directory` and returns its standard output.
 ///
 /// # Errors
 ///
-/// When it fails or takes more than a minute; the error holds what it printed.
+/// Fails if `mtactl` fails or takes more than a minute; the error contains its output.
 pub async fn mtactl(directory: &Path, arguments: &[&str]) -> Result<String> {
     mtactl_as(&program("mtactl"), directory, arguments).await
 }
@@ -311,7 +314,7 @@ pub async fn mtactl_as(mtactl: &Path, directory: &Path, arguments: &[&str]) -> R
         .output();
     let output = tokio::time::timeout(PATIENCE, asked)
         .await
-        .with_context(|| format!("mtactl {words} did not end"))??;
+        .with_context(|| format!("mtactl {words} timed out"))??;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     if !output.status.success() {
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -320,7 +323,7 @@ pub async fn mtactl_as(mtactl: &Path, directory: &Path, arguments: &[&str]) -> R
     Ok(text)
 }
 
-/// The data that `mtactl --json` prints of the node in `directory`.
+/// Runs `mtactl --json` against the node in `directory` and returns the `data` of its output.
 ///
 /// # Errors
 ///
@@ -330,7 +333,7 @@ pub async fn json(directory: &Path, arguments: &[&str]) -> Result<Value> {
     Ok(serde_json::from_str::<Value>(&text)?["data"].take())
 }
 
-/// A program of this workspace: it stands beside the running test or demonstration.
+/// The path of one of this workspace's binaries, which are built next to the running test or demo.
 #[must_use]
 pub fn program(name: &str) -> PathBuf {
     let mut directory = std::env::current_exe().unwrap_or_default();
@@ -341,11 +344,11 @@ pub fn program(name: &str) -> PathBuf {
     directory.join(name)
 }
 
-/// Asks again and again until there is an answer; for things that a node does in its own time.
+/// Polls `probe` until it returns a value. Use it for things that a node does asynchronously.
 ///
 /// # Errors
 ///
-/// When there is none within a minute; `what` says what was waited for.
+/// Fails after a minute; `what` describes the awaited condition in the error.
 pub async fn eventually<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> Result<T> {
     let waiting = async {
         loop {
@@ -355,5 +358,5 @@ pub async fn eventually<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) 
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, waiting).await.with_context(|| format!("waited for {what}"))
+    tokio::time::timeout(PATIENCE, waiting).await.with_context(|| format!("timed out waiting for {what}"))
 }

@@ -1,4 +1,4 @@
-//! Where the nodes of a cluster live: on loopback addresses, or in network namespaces.
+//! The network topology of a test cluster: loopback addresses or network namespaces.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -6,33 +6,33 @@ use anyhow::{Result, bail};
 
 use crate::network::Network;
 
-/// Where the nodes live.
+/// The network on which the nodes run.
 #[derive(Debug)]
 pub enum Place {
-    /// Each node has an address of its own in 127.0.0.0/8.
+    /// Each node has its own address in 127.0.0.0/8.
     Loopback([u8; 3]),
-    /// Each node has a network namespace of its own.
+    /// Each node has its own network namespace.
     Namespaces(Network),
 }
 
 impl Place {
-    /// Addresses of loopback that nobody else uses.
+    /// A random loopback subnet, so that concurrent tests do not collide.
     #[must_use]
     pub fn loopback() -> Self {
         let [a, b]: [u8; 2] = rand::random();
         Self::Loopback([127, 1 + a % 254, b])
     }
 
-    /// Namespaces on a bridge of their own.
+    /// Network namespaces on a new bridge.
     ///
     /// # Errors
     ///
-    /// When they cannot be made.
+    /// Fails if they cannot be created.
     pub fn namespaces() -> Result<Self> {
         Ok(Self::Namespaces(Network::new()?))
     }
 
-    /// Where receivers listen.
+    /// The address on which receivers listen.
     #[must_use]
     pub fn host(&self) -> IpAddr {
         match self {
@@ -41,7 +41,7 @@ impl Place {
         }
     }
 
-    /// Address of a node, by its number from 0.
+    /// The address of a node; nodes are numbered from 0.
     #[must_use]
     pub fn address(&self, node: u8) -> IpAddr {
         match self {
@@ -50,7 +50,7 @@ impl Place {
         }
     }
 
-    /// Words before a command that make it run where the node lives.
+    /// The command prefix that runs a program in a node's network.
     #[must_use]
     pub fn before(&self, node: u8) -> Vec<String> {
         match self {
@@ -59,11 +59,11 @@ impl Place {
         }
     }
 
-    /// Makes room for a node.
+    /// Prepares the network for a node.
     ///
     /// # Errors
     ///
-    /// When its namespace cannot be made.
+    /// Fails if its namespace cannot be created.
     pub fn grow(&mut self, node: u8) -> Result<()> {
         match self {
             Self::Loopback(_) => Ok(()),
@@ -71,13 +71,13 @@ impl Place {
         }
     }
 
-    /// A free port for a node, which it keeps over restarts.
+    /// Reserves a port for a node, which stays reserved across restarts.
     ///
     /// # Errors
     ///
-    /// When there is none.
+    /// Fails if no port is free.
     pub fn free_port(&self, node: u8) -> Result<SocketAddr> {
-        // The host cannot bind the address of a namespace, in which every port is free.
+        // The host cannot bind a namespace's address, but all ports are free there anyway.
         let probed = match self {
             Self::Loopback(_) => self.address(node),
             Self::Namespaces(_) => Ipv4Addr::LOCALHOST.into(),
@@ -85,14 +85,14 @@ impl Place {
         Ok(SocketAddr::new(self.address(node), crate::ports::reserve(probed)?))
     }
 
-    /// The packet filter.
+    /// The namespace network, which can inject partitions.
     ///
     /// # Errors
     ///
-    /// On loopback, where nodes cannot be cut off from each other.
+    /// Fails on loopback, where nodes cannot be partitioned.
     pub fn network(&mut self) -> Result<&mut Network> {
         match self {
-            Self::Loopback(_) => bail!("nodes on loopback cannot be cut off from each other"),
+            Self::Loopback(_) => bail!("nodes on loopback cannot be partitioned"),
             Self::Namespaces(network) => Ok(network),
         }
     }

@@ -1,8 +1,9 @@
-//! Ports for programs that cannot choose one themselves, or that must keep theirs over a restart.
+//! Port reservation, for programs that cannot pick a free port themselves or must keep theirs
+//! across a restart.
 //!
-//! A port that the kernel hands out for port 0 is free only until it is closed: any other test can
-//! get it next, also as the source port of a connection. These ports are below the kernel's
-//! ephemeral range, and test processes reserve them against each other.
+//! A port obtained by binding port 0 is safe only until it is closed: then any other test can get
+//! it, including as the source port of a connection. The ports reserved here are below the kernel's
+//! ephemeral range, and the reservations are shared between test processes.
 
 use std::net::{IpAddr, TcpListener, UdpSocket};
 use std::ops::Range;
@@ -19,11 +20,11 @@ const MAX_TRIES: usize = 1000;
 /// One abstract Unix socket per reserved port. The kernel releases it when the process ends.
 static RESERVATIONS: Mutex<Vec<UnixDatagram>> = Mutex::new(Vec::new());
 
-/// Reserves a port that is free on `address` for TCP and UDP, until this process ends.
+/// Reserves, until this process exits, a port that is free on `address` for both TCP and UDP.
 ///
 /// # Errors
 ///
-/// When no port is free.
+/// Fails if no port is free.
 pub fn reserve(address: IpAddr) -> Result<u16> {
     let is_free = |port: &u16| {
         TcpListener::bind((address, *port)).is_ok() && UdpSocket::bind((address, *port)).is_ok()
@@ -36,7 +37,7 @@ pub fn reserve(address: IpAddr) -> Result<u16> {
 fn claim(port: u16) -> std::io::Result<()> {
     let name = SocketAddr::from_abstract_name(format!("convoy-test-port-{port}"))?;
     let reservation = UnixDatagram::bind_addr(&name)?;
-    RESERVATIONS.lock().expect("no holder panics").push(reservation);
+    RESERVATIONS.lock().expect("the lock is not poisoned").push(reservation);
     Ok(())
 }
 

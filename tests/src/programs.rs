@@ -1,4 +1,4 @@
-//! Programs that others wrote, run by tests.
+//! Runs third-party programs for tests.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -9,22 +9,22 @@ use tokio::process::{Child, Command};
 
 use crate::node::eventually;
 
-/// Runs a program to its end and gives its output, standard error after standard output.
+/// Runs a program to completion and returns its standard output followed by its standard error.
 ///
 /// # Errors
 ///
-/// When it cannot be started or ends with an error; the error holds what it printed.
+/// Fails if it cannot be started or exits with an error; the error contains its output.
 pub async fn run(program: &str, arguments: &[&str]) -> Result<String> {
     let (success, text) = try_run(program, arguments).await?;
     ensure!(success, "{program} {} failed:\n{text}", arguments.join(" "));
     Ok(text)
 }
 
-/// Runs a program to its end; gives whether it ended well, and its output.
+/// Runs a program to completion and returns whether it succeeded, and its output.
 ///
 /// # Errors
 ///
-/// When it cannot be started.
+/// Fails if it cannot be started.
 pub async fn try_run(program: &str, arguments: &[&str]) -> Result<(bool, String)> {
     let output = Command::new(program)
         .args(arguments)
@@ -40,17 +40,18 @@ pub async fn try_run(program: &str, arguments: &[&str]) -> Result<(bool, String)
     Ok((output.status.success(), text))
 }
 
-/// A free port of 127.0.0.1 for a program that cannot choose one itself. No other test gets it
-/// while this process runs.
+/// A free port on 127.0.0.1 for a program that cannot pick one itself. No other test gets it while
+/// this process runs.
 ///
 /// # Errors
 ///
-/// When there is none.
+/// Fails if no port is free.
 pub fn free_port() -> Result<u16> {
     crate::ports::reserve([127, 0, 0, 1].into())
 }
 
-/// Where `make test` puts programs that no package manager installs here.
+/// The directory in which `make test` installs the programs that the system's package manager does
+/// not provide.
 #[must_use]
 pub fn tools() -> PathBuf {
     let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
@@ -58,7 +59,7 @@ pub fn tools() -> PathBuf {
     set("XDG_CACHE_HOME").unwrap_or_else(home).join("convoy/tools")
 }
 
-/// A Postfix of our own in a directory: its own queue, its own port, stopped when dropped.
+/// A private Postfix instance with its own directory, queue and port. It is stopped when dropped.
 #[derive(Debug)]
 pub struct Postfix {
     directory: PathBuf,
@@ -66,12 +67,12 @@ pub struct Postfix {
 }
 
 impl Postfix {
-    /// Starts Postfix in `directory` with these settings besides what isolates it, and these
-    /// services in its `master.cf` besides the internal ones.
+    /// Starts Postfix in `directory`. `settings` are added to the isolating defaults in `main.cf`,
+    /// and `services` to the internal ones in `master.cf`.
     ///
     /// # Errors
     ///
-    /// When it is not installed, or does not start.
+    /// Fails if Postfix is not installed or does not start.
     pub async fn start(directory: &Path, settings: &str, services: &str) -> Result<Self> {
         let config = directory.join("postfix");
         for part in ["postfix", "postfix/queue", "postfix/data"] {
@@ -88,11 +89,11 @@ impl Postfix {
              {settings}\n"
         );
         std::fs::write(config.join("main.cf"), main)?;
-        // Services begin to listen in this order, so the last one shows that all do.
+        // Services start listening in this order, so the last one signals that all are ready.
         let master = format!("{MASTER}{services}\nready unix - - n - - discard\n");
         std::fs::write(config.join("master.cf"), master)?;
         run("chown", &["postfix", &format!("{here}/data")]).await?;
-        // Postfix walks into its queue as its own user.
+        // Postfix accesses its queue as its own user, so the directory must be traversable.
         run("chmod", &["755", &directory.display().to_string()]).await?;
         let child = Command::new("postfix")
             .args(["-c", &here.to_string(), "start-fg"])
@@ -110,17 +111,17 @@ impl Postfix {
         Ok(postfix)
     }
 
-    /// The process whose children do the work.
+    /// The id of the parent process of all Postfix daemons.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.child.id()
     }
 
-    /// Hands a message to Postfix's queue, as `sendmail` does.
+    /// Submits a message to Postfix's queue with `sendmail`.
     ///
     /// # Errors
     ///
-    /// When `sendmail` refuses it.
+    /// Fails if `sendmail` rejects it.
     pub async fn submit(&self, from: &str, to: &str, message: &str) -> Result<()> {
         use tokio::io::AsyncWriteExt as _;
         let mut child = Command::new("sendmail")
@@ -128,25 +129,25 @@ impl Postfix {
             .stdin(Stdio::piped())
             .spawn()
             .context("cannot run sendmail")?;
-        let mut stdin = child.stdin.take().context("no standard input")?;
+        let mut stdin = child.stdin.take().context("sendmail has no standard input")?;
         stdin.write_all(message.as_bytes()).await?;
         drop(stdin);
         ensure!(child.wait().await?.success(), "sendmail refused the message");
         Ok(())
     }
 
-    /// What Postfix logged.
+    /// Postfix's log so far.
     #[must_use]
     pub fn log(&self) -> String {
         let read = |name| std::fs::read_to_string(self.directory.join(name)).unwrap_or_default();
         format!("{}{}", read("log"), read("stderr"))
     }
 
-    /// Stops it in an orderly way.
+    /// Stops Postfix gracefully.
     ///
     /// # Errors
     ///
-    /// When it cannot be waited for.
+    /// Fails if stopping or waiting for the process fails.
     pub async fn stop(mut self) -> Result<()> {
         run("postfix", &["-c", &self.directory.display().to_string(), "stop"]).await?;
         self.child.wait().await?;
@@ -154,7 +155,7 @@ impl Postfix {
     }
 }
 
-/// A HAProxy of our own in the foreground; it is killed when dropped.
+/// A private HAProxy instance in the foreground. It is killed when dropped.
 #[derive(Debug)]
 pub struct Haproxy {
     output: PathBuf,
@@ -162,12 +163,12 @@ pub struct Haproxy {
 }
 
 impl Haproxy {
-    /// Starts HAProxy with these sections, besides defaults for TCP, and waits until it listens on
+    /// Starts HAProxy with TCP defaults plus these sections, and waits until it listens on
     /// `addresses`.
     ///
     /// # Errors
     ///
-    /// When it is not installed, refuses its configuration, or does not listen.
+    /// Fails if it is not installed, rejects its configuration, or does not listen.
     pub async fn start(directory: &Path, sections: &str, addresses: &[SocketAddr]) -> Result<Self> {
         let config = directory.join("haproxy.cfg");
         let defaults = "defaults\n mode tcp\n timeout connect 5s\n timeout client 30s\n \
@@ -193,7 +194,7 @@ impl Haproxy {
         Ok(haproxy)
     }
 
-    /// What it printed.
+    /// HAProxy's output so far.
     #[must_use]
     pub fn said(&self) -> String {
         std::fs::read_to_string(&self.output).unwrap_or_default()

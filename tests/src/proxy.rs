@@ -1,5 +1,5 @@
-//! A TCP proxy before a node's cluster listener: it delays what goes through, with jitter, and can
-//! stall or refuse it.
+//! A fault-injecting TCP proxy in front of a node's cluster listener. It can add delay and jitter,
+//! stall traffic, or refuse connections.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,41 +13,41 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// What the way is like.
+/// The network conditions that the proxy emulates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Way {
-    /// Every piece of data arrives so much later.
+    /// The delay added to every chunk of data.
     pub delay: Duration,
-    /// And by a random part of this later still, in order.
+    /// The maximum additional random delay. Data stays in order.
     pub jitter: Duration,
-    /// Nothing goes through for now; connections stay.
+    /// Whether all data is held back. Connections stay open.
     pub stalled: bool,
-    /// Connections are closed at once.
+    /// Whether connections are closed immediately.
     pub refused: bool,
-    /// A connection stalls once it has carried this many bytes in one direction. A bulk transfer
-    /// stops at a known point that way, while heartbeats go on over another connection.
+    /// A connection stalls once it has carried this many bytes in one direction. This stops a bulk
+    /// transfer at a known point, while heartbeats continue on another connection.
     pub stalled_after_bytes: Option<u64>,
 }
 
-/// A running proxy; it ends when dropped.
+/// A running proxy; it stops when dropped.
 pub struct Proxy {
-    /// Where it listens.
+    /// The address on which it listens.
     pub address: SocketAddr,
     way: watch::Sender<Way>,
     has_stalled: Arc<AtomicBool>,
     _tasks: JoinSet<()>,
 }
 
-/// Pieces on the way in one direction; more wait in the sender's socket.
+/// The number of chunks buffered per direction. Further data waits in the sender's socket.
 const PIECES: usize = 64;
 const PIECE: usize = 16 * 1024;
 
 impl Proxy {
-    /// Starts a proxy on `listen` before `to`.
+    /// Starts a proxy that listens on `listen` and forwards to `to`.
     ///
     /// # Errors
     ///
-    /// When the address cannot be had.
+    /// Fails if the address cannot be bound.
     pub async fn start(listen: SocketAddr, to: SocketAddr) -> Result<Self> {
         let listener = TcpListener::bind(listen).await?;
         let address = listener.local_addr()?;
@@ -58,7 +58,7 @@ impl Proxy {
         Ok(Self { address, way, has_stalled, _tasks: tasks })
     }
 
-    /// Changes the way, for open connections too.
+    /// Changes the network conditions, including for open connections.
     pub fn set(&self, way: Way) {
         self.has_stalled.store(false, Ordering::SeqCst);
         self.way.send_replace(way);
@@ -100,7 +100,7 @@ async fn link(
         return;
     }
     let Ok(far) = TcpStream::connect(to).await else { return };
-    // Without it small pieces wait for each other; a socket that is gone fails soon enough.
+    // Disable Nagle's algorithm. Errors are ignored, because a dead socket will fail soon anyway.
     let _ = (near.set_nodelay(true), far.set_nodelay(true));
     let (near_read, near_write) = near.into_split();
     let (far_read, far_write) = far.into_split();
@@ -112,7 +112,7 @@ async fn link(
     }
 }
 
-/// Carries one direction until its end, which it passes on.
+/// Forwards one direction until EOF, then propagates the EOF.
 async fn pass(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
@@ -149,7 +149,7 @@ async fn pass(
                 return;
             }
         }
-        // The other side may be gone already.
+        // The peer may already have closed the connection.
         let _ = to.shutdown().await;
     };
     tokio::join!(reading, writing);
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_delays_stalls_and_refuses() {
+    async fn the_proxy_delays_stalls_and_refuses_connections() {
         let any = "127.0.0.1:0".parse().unwrap();
         let proxy = Proxy::start(any, echo().await).await.unwrap();
         let mut stream = TcpStream::connect(proxy.address).await.unwrap();
@@ -184,13 +184,13 @@ mod tests {
         let sent = Instant::now();
         stream.write_all(b"ping").await.unwrap();
         stream.read_exact(&mut buffer).await.unwrap();
-        assert!(sent.elapsed() >= Duration::from_millis(100), "there and back");
+        assert!(sent.elapsed() >= Duration::from_millis(100), "both directions must be delayed");
 
         proxy.set(Way { stalled: true, ..Way::default() });
         stream.write_all(b"pong").await.unwrap();
         let wait = Duration::from_millis(100);
         let silent = tokio::time::timeout(wait, stream.read_exact(&mut buffer)).await;
-        assert!(silent.is_err(), "nothing goes through");
+        assert!(silent.is_err(), "a stalled proxy must not forward data");
         proxy.set(Way::default());
         stream.read_exact(&mut buffer).await.unwrap();
         assert_eq!(&buffer, b"pong");

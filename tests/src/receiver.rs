@@ -1,5 +1,5 @@
-//! Receiving servers for runs with faults: one per domain, all in one ledger, which remembers
-//! every connection and every message without its body.
+//! Receiving servers for runs with faults, one per domain. They share a log that records every
+//! connection and every message, without its body.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
@@ -17,16 +17,16 @@ use crate::history::{At, Connection, Recipient, Transaction, Tried};
 use crate::sink::{Behaviour, Observer, Received, Sink, Tls};
 use crate::test_message::{self, Kind};
 
-/// How a receiver treats what comes.
+/// The delays, deferral rates and connection limit of a receiver.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Manner {
-    /// Between the final dot and the reply.
+    /// The range of the delay between the final dot and the reply.
     pub delay: RangeInclusive<Duration>,
-    /// Share of recipients answered `452`, from 0 to 1.
+    /// The fraction of recipients deferred with `452`, from 0 to 1.
     pub defer_recipients: f64,
-    /// Share of messages answered `451` after the final dot, from 0 to 1.
+    /// The fraction of messages deferred with `451` after the final dot, from 0 to 1.
     pub defer_messages: f64,
-    /// Connections more than this are answered `421`.
+    /// Connections beyond this number get a `421` reply.
     pub most_connections: u32,
 }
 
@@ -41,7 +41,7 @@ impl Default for Manner {
     }
 }
 
-/// Says which node a client is, by its name in `EHLO` and its address.
+/// Identifies the node behind a connection from its `EHLO` name and its address.
 pub type NameNode = Arc<dyn Fn(&str, IpAddr) -> Option<u8> + Send + Sync>;
 
 /// Everything that the receivers of a run saw.
@@ -56,7 +56,7 @@ struct Seen {
     connections: Vec<Connection>,
     transactions: Vec<Transaction>,
     tried: Vec<Tried>,
-    /// Per connection: when `MAIL` came, and the last message.
+    /// For each connection, the time of its last `MAIL` command and its most recent messages.
     progress: Vec<Progress>,
     recipients_taken: usize,
 }
@@ -68,11 +68,11 @@ struct Progress {
     last_but_one: Option<usize>,
 }
 
-/// More connections and messages than any run has; a run that exceeds it is broken.
+/// An upper bound on connections and messages. Exceeding it means that the run is broken.
 const MOST: usize = 2_000_000;
 
 impl Ledger {
-    /// An empty ledger; all its times count from `start`.
+    /// An empty log. All its times are relative to `start`.
     #[must_use]
     pub fn new(start: Instant, name_node: NameNode) -> Arc<Self> {
         Arc::new(Self { start, seen: Mutex::default(), name_node })
@@ -83,22 +83,22 @@ impl Ledger {
     }
 
     fn seen<T>(&self, work: impl FnOnce(&mut Seen) -> T) -> T {
-        work(&mut self.seen.lock().expect("no holder panics"))
+        work(&mut self.seen.lock().expect("the lock is not poisoned"))
     }
 
-    /// Connections, messages and named recipients so far.
+    /// A copy of the connections, transactions and `RCPT` commands so far.
     #[must_use]
     pub fn copy(&self) -> (Vec<Connection>, Vec<Transaction>, Vec<Tried>) {
         self.seen(|seen| (seen.connections.clone(), seen.transactions.clone(), seen.tried.clone()))
     }
 
-    /// Recipients taken so far, copies included.
+    /// The number of recipients accepted so far, including duplicates.
     #[must_use]
     pub fn taken(&self) -> usize {
         self.seen(|seen| seen.recipients_taken)
     }
 
-    /// The first message taken after `after` for which `wanted` holds.
+    /// The time of the first message accepted after `after` for which `wanted` holds.
     #[must_use]
     pub fn first_taken(&self, after: At, wanted: impl Fn(&Transaction) -> bool) -> Option<At> {
         self.seen(|seen| {
@@ -107,7 +107,7 @@ impl Ledger {
         })
     }
 
-    /// Recipients of messages that were taken and answered before `before`.
+    /// The recipients of messages whose `250` reply was sent before `before`.
     #[must_use]
     pub fn answered(&self, before: At) -> HashSet<Recipient> {
         self.seen(|seen| {
@@ -118,17 +118,17 @@ impl Ledger {
     }
 }
 
-/// A receiver of one domain.
+/// A receiving server for one domain.
 pub struct Receiver {
-    /// Its domain.
+    /// The domain that it receives mail for.
     pub domain: String,
-    /// Where it listens.
+    /// The address on which it listens.
     pub address: SocketAddr,
     desk: Arc<Desk>,
     _sink: Sink,
 }
 
-/// What one receiver does with its ledger.
+/// The observer of one receiver: it decides the replies and writes to the shared log.
 struct Desk {
     number: u8,
     ledger: Arc<Ledger>,
@@ -138,11 +138,11 @@ struct Desk {
 }
 
 impl Receiver {
-    /// Starts the receiver `number` of `domain` on a free port of `host`.
+    /// Starts receiver `number` for `domain` on a free port of `host`.
     ///
     /// # Errors
     ///
-    /// When no port can be had.
+    /// Fails if no port can be bound.
     pub async fn start(
         ledger: &Arc<Ledger>,
         number: u8,
@@ -165,19 +165,19 @@ impl Receiver {
         Ok(Self { domain: domain.to_owned(), address: sink.address, desk, _sink: sink })
     }
 
-    /// Changes how it treats what comes from now on.
+    /// Changes the receiver's policy from now on.
     pub fn set_manner(&self, manner: Manner) {
-        *self.desk.manner.lock().expect("no holder panics") = manner;
+        *self.desk.manner.lock().expect("the lock is not poisoned") = manner;
     }
 }
 
 impl Desk {
     fn happens(&self, share: f64) -> bool {
-        share > 0.0 && self.rng.lock().expect("no holder panics").random_bool(share.min(1.0))
+        share > 0.0 && self.rng.lock().expect("the lock is not poisoned").random_bool(share.min(1.0))
     }
 
     fn manner(&self) -> Manner {
-        self.manner.lock().expect("no holder panics").clone()
+        self.manner.lock().expect("the lock is not poisoned").clone()
     }
 
     fn delay(&self, range: &RangeInclusive<Duration>) -> Duration {
@@ -185,7 +185,7 @@ impl Desk {
         if within.is_zero() {
             return *range.start();
         }
-        let part: f64 = self.rng.lock().expect("no holder panics").random();
+        let part: f64 = self.rng.lock().expect("the lock is not poisoned").random();
         *range.start() + within.mul_f64(part)
     }
 }
@@ -193,14 +193,14 @@ impl Desk {
 impl Observer for Desk {
     fn opened(&self, peer: SocketAddr) -> Result<u32, String> {
         let most = self.manner().most_connections;
-        let mut open = self.open.lock().expect("no holder panics");
+        let mut open = self.open.lock().expect("the lock is not poisoned");
         if *open >= most {
             return Err("421 4.3.2 too many connections".to_owned());
         }
         *open += 1;
         let opened = self.ledger.now();
         self.ledger.seen(|seen| {
-            assert!(seen.connections.len() < MOST, "more connections than a run may have");
+            assert!(seen.connections.len() < MOST, "too many connections for one run");
             seen.connections.push(Connection {
                 receiver: self.number,
                 node: None,
@@ -226,7 +226,7 @@ impl Observer for Desk {
                 seen.progress[at].began = now;
                 connection.mails_in_clear += u32::from(!encrypted);
             } else if line.starts_with("RCPT TO:") {
-                assert!(seen.tried.len() < MOST, "more recipients than a run may have");
+                assert!(seen.tried.len() < MOST, "too many recipients for one run");
                 let (receiver, source) = (self.number, connection.source);
                 seen.tried.push(Tried { receiver, source, at: now });
             } else if line == "QUIT" {
@@ -256,7 +256,7 @@ impl Observer for Desk {
         let dot = self.ledger.now();
         let at = connection as usize;
         self.ledger.seen(|seen| {
-            assert!(seen.transactions.len() < MOST, "more messages than a run may have");
+            assert!(seen.transactions.len() < MOST, "too many messages for one run");
             seen.recipients_taken += if taken { recipients.len() } else { 0 };
             let last = seen.progress[at].last.replace(seen.transactions.len());
             if let Some(before) = std::mem::replace(&mut seen.progress[at].last_but_one, last) {
@@ -291,7 +291,7 @@ impl Observer for Desk {
 
     fn closed(&self, connection: u32) {
         let now = self.ledger.now();
-        let mut open = self.open.lock().expect("no holder panics");
+        let mut open = self.open.lock().expect("the lock is not poisoned");
         *open = open.saturating_sub(1);
         self.ledger.seen(|seen| {
             seen.connections[connection as usize].ended.get_or_insert(now);

@@ -1,8 +1,9 @@
-//! Mail servers that others wrote, each as a relay between a node and a sink.
+//! Third-party mail servers for interoperability tests, each acting as a relay between a node and a
+//! sink.
 //!
-//! Mail for `MODE.in.test` goes to the node, encrypted as MODE says, everything else to the sink in
-//! clear. Their configurations and scripts are in `tests/relays/`. Where a node is asked for a
-//! certificate, the relay says in its `Received` field whether it was shown one.
+//! Mail for `MODE.in.test` goes to the node with the TLS mode MODE, and all other mail goes to the
+//! sink in plaintext. The configurations and scripts are in `tests/relays/`. When a relay requests
+//! a client certificate from the node, its `Received` header records whether one was presented.
 
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
@@ -16,26 +17,27 @@ use crate::certificates::Authority;
 use crate::node::eventually;
 use crate::programs::{Postfix, free_port, tools, try_run};
 
-/// Whose server it is.
+/// The server software.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Make {
     /// Postfix, as installed.
     Postfix,
-    /// Exim of Debian, with GnuTLS.
+    /// Debian's Exim, with GnuTLS.
     Exim,
-    /// OpenSMTPD of Debian.
+    /// Debian's OpenSMTPD.
     OpenSmtpd,
-    /// aiosmtpd, which relays by Python's smtplib.
+    /// aiosmtpd, relaying with Python's smtplib.
     Aiosmtpd,
     /// nodemailer and its smtp-server.
     Nodemailer,
 }
 
-/// Group of the user that Exim delivers as.
+/// The group id of the user that Exim delivers as.
 const EXIM_GROUP: u32 = 9001;
 
 impl Make {
-    /// What it writes into `Received` about a client whose certificate has verified.
+    /// The text that the server writes into `Received` when it has verified the client's
+    /// certificate.
     #[must_use]
     pub const fn verified(self) -> &'static str {
         match self {
@@ -46,25 +48,26 @@ impl Make {
         }
     }
 
-    /// What it logs of a server whose certificate does not verify.
+    /// The text that the server logs when a peer's certificate fails verification.
     #[must_use]
     pub const fn refusal(self) -> &'static str {
         match self {
             Self::Postfix | Self::Exim | Self::OpenSmtpd => "certificate verification failed",
-            // They tell the client at once.
+            // These log nothing; they report the failure to their client immediately.
             Self::Aiosmtpd | Self::Nodemailer => "never",
         }
     }
 
-    /// Why it cannot be run here, if that is not for want of `make test`.
+    /// Why the server cannot run on this machine, for reasons that `make test` cannot fix; `None`
+    /// if it can.
     ///
     /// # Errors
     ///
-    /// When nothing can be run.
+    /// Fails if the check itself cannot be run.
     pub async fn unavailable(self) -> Result<Option<&'static str>> {
         Ok(match self {
             Self::Exim | Self::OpenSmtpd if !try_run("unshare", &["-m", "true"]).await?.0 => {
-                Some("it needs a mount namespace of its own, and none can be made here")
+                Some("it needs a private mount namespace, which cannot be created on this machine")
             }
             Self::Nodemailer if Command::new("node").arg("--version").output().await.is_err() => {
                 Some("Node.js is not installed")
@@ -74,36 +77,36 @@ impl Make {
     }
 }
 
-/// Ports of a relay: TLS is offered, wanted, wanted with a client's certificate.
+/// A relay's ports: TLS optional, TLS required, and TLS with a client certificate required.
 #[derive(Clone, Copy, Debug)]
 pub struct Ports {
     /// STARTTLS is offered.
     pub offers: u16,
-    /// Mail in clear is refused.
+    /// Plaintext mail is rejected.
     pub insists: u16,
-    /// So is a client without a certificate of the test's authority.
+    /// Plaintext mail is rejected, and so are clients without a certificate from the test CA.
     pub demands: u16,
 }
 
 impl Ports {
-    /// Free ones.
+    /// Reserves three free ports.
     ///
     /// # Errors
     ///
-    /// When there are none.
+    /// Fails if no ports are free.
     pub fn free() -> Result<Self> {
         Ok(Self { offers: free_port()?, insists: free_port()?, demands: free_port()? })
     }
 }
 
-/// Where it sends mail: ports of 127.0.0.1.
+/// The ports on 127.0.0.1 to which a relay sends mail.
 #[derive(Clone, Copy, Debug)]
 pub struct Targets {
-    /// A node that takes mail from everybody.
+    /// A node listener that accepts mail from any client.
     pub node: u16,
-    /// The same, from clients with a certificate.
+    /// A node listener that requires a client certificate.
     pub private: u16,
-    /// Everything else.
+    /// The sink, which receives all other mail.
     pub sink: u16,
 }
 
@@ -112,18 +115,18 @@ enum Running {
     Other(Child),
 }
 
-/// A server at work; it is killed when dropped.
+/// A running relay; it is killed when dropped.
 pub struct Relay {
     work: PathBuf,
     running: Running,
 }
 
-/// Writes the certificates of a test: `server` for `mta.test` and 127.0.0.1, `client` for
-/// `client.example`, their authority `ca.pem`, and `wrong.pem`, which knows neither.
+/// Writes a test's certificates: `server` for `mta.test` and 127.0.0.1, `client` for
+/// `client.example`, their CA `ca.pem`, and an unrelated CA `wrong.pem`.
 ///
 /// # Errors
 ///
-/// When they cannot be made or written.
+/// Fails if they cannot be generated or written.
 pub fn certificates(work: &Path) -> Result<()> {
     let ours = Authority::new("ours")?;
     std::fs::write(work.join("ca.pem"), ours.pem())?;
@@ -137,17 +140,18 @@ pub fn certificates(work: &Path) -> Result<()> {
         std::fs::write(&key, &identity.key_pem)?;
         std::fs::set_permissions(&key, PermissionsExt::from_mode(0o640))?;
         // Exim reads the client's key as its own user.
-        chown(&key, None, Some(EXIM_GROUP)).context("tests with foreign servers need root")?;
+        chown(&key, None, Some(EXIM_GROUP)).context("tests with third-party servers require root")?;
     }
     Ok(())
 }
 
 impl Relay {
-    /// Starts a server in `work`, where [`certificates`] are, and waits until it listens.
+    /// Starts a server in `work`, which must contain the [`certificates`], and waits until it
+    /// listens.
     ///
     /// # Errors
     ///
-    /// When it is not installed or does not start; the error holds what it said.
+    /// Fails if it is not installed or does not start; the error contains its log.
     pub async fn start(make: Make, work: &Path, ports: Ports, targets: Targets) -> Result<Self> {
         let fill = |file: &str| -> Result<String> {
             let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("relays").join(file);
@@ -202,7 +206,7 @@ impl Relay {
         Ok(relay)
     }
 
-    /// What it said.
+    /// The relay's log so far.
     #[must_use]
     pub fn log(&self) -> String {
         if let Running::Postfix(postfix) = &self.running {
@@ -213,11 +217,11 @@ impl Relay {
         String::from_utf8_lossy(&parts).into_owned()
     }
 
-    /// Stops it.
+    /// Stops the relay.
     ///
     /// # Errors
     ///
-    /// When it cannot be waited for.
+    /// Fails if stopping or waiting for the process fails.
     pub async fn stop(self) -> Result<()> {
         match self.running {
             Running::Postfix(postfix) => postfix.stop().await,
@@ -226,13 +230,13 @@ impl Relay {
     }
 }
 
-/// Runs a program of Debian's next to those that are installed.
+/// Runs a program from the unpacked Debian packages, in private mount and PID namespaces.
 fn enter(work: &Path, words: &[&str]) -> Result<Child> {
     let root = tools().join("debian-13");
-    ensure!(root.exists(), "{} is missing: `make test` makes it", root.display());
+    ensure!(root.exists(), "{} is missing: `make test` creates it", root.display());
     let log = work.join("log");
     std::fs::create_dir_all(&log)?;
-    // Each writes as a user of its own.
+    // Each server writes its log as its own user.
     std::fs::set_permissions(&log, PermissionsExt::from_mode(0o777))?;
     std::fs::set_permissions(work, PermissionsExt::from_mode(0o755))?;
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("relays/enter.sh");

@@ -1,8 +1,9 @@
-//! Comparing the accounting files of several nodes, byte for byte.
+//! Byte-for-byte comparison of the accounting files of several nodes.
 //!
-//! A file that a node has finished (it was moved, or a later one of its series is there) must be the
-//! same wherever it is finished. One that is still being written must be what the others' begins
-//! with. Files are matched by name: directories with two series of one name are compared apart.
+//! A file is finished when it has been moved or a later file of its series exists, and it must be
+//! identical on all nodes that have finished it. A file that is still being written must be a
+//! prefix of the longer copies. Files are matched by name, so directories that hold different
+//! series of the same name must be compared separately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -18,23 +19,23 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// Where one node keeps its accounting files.
 #[derive(Clone, Debug)]
 pub struct Replica {
-    /// For messages.
+    /// The node's name, for error messages.
     pub node: String,
-    /// Where they are written.
+    /// The directory in which the files are written.
     pub directory: PathBuf,
-    /// Where finished ones are moved, if they are.
+    /// The directory to which finished files are moved, if any.
     pub moved: Option<PathBuf>,
 }
 
-/// What was found to be the same.
+/// A summary of a successful comparison.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Compared {
     /// Files that at least two nodes have.
     pub files: usize,
     /// Bytes that at least two nodes have.
     pub bytes: u64,
-    /// Files that a node does not have, although it has a later one of the series: `NODE: NAME`.
-    /// A node that joined by a snapshot lacks what was moved before.
+    /// Files that a node lacks although it has a later one of the series, as `NODE: NAME`. A node
+    /// that joined from a snapshot lacks the files that were moved before.
     pub absent: Vec<String>,
 }
 
@@ -46,14 +47,15 @@ struct Found {
     is_finished: bool,
 }
 
-/// Series, day and number.
+/// Identifies a file by series, date and sequence number.
 type Place = (String, String, u32);
 
 /// Compares the files of all nodes with each other.
 ///
 /// # Errors
 ///
-/// When two files differ, with their names and the first byte that does, or one cannot be read.
+/// Fails if a file cannot be read, or if two files differ; the error gives their names and the
+/// offset of the first difference.
 pub fn compare(replicas: &[Replica]) -> Result<Compared> {
     let pattern = Regex::new(r"^(.*)-(\d{4}-\d{2}-\d{2})-(\d{4,})(\.[^.]*)?$")?;
     let mut files: BTreeMap<Place, Vec<Found>> = BTreeMap::new();
@@ -80,7 +82,7 @@ fn list(replica: &Replica, pattern: &Regex) -> Result<BTreeMap<Place, (PathBuf, 
     let mut found = BTreeMap::new();
     let directories = [(Some(&replica.directory), false), (replica.moved.as_ref(), true)];
     for (directory, moved) in directories {
-        // A directory is made with its first file.
+        // A directory does not exist until its first file is written.
         let Some(directory) = directory.filter(|directory| directory.is_dir()) else { continue };
         for entry in std::fs::read_dir(directory).with_context(|| named(directory))? {
             let path = entry?.path();
@@ -109,7 +111,7 @@ fn absent(replicas: &[Replica], files: &BTreeMap<Place, Vec<Found>>) -> Vec<Stri
     absent
 }
 
-/// Compares one file of several nodes with the longest one; gives the bytes compared.
+/// Compares all copies of one file with the longest copy, and returns the number of bytes compared.
 fn same(found: &[Found]) -> Result<u64> {
     let Some(longest) = found.iter().max_by_key(|f| (f.length_bytes, f.is_finished)) else {
         return Ok(0);
@@ -129,7 +131,7 @@ fn same(found: &[Found]) -> Result<u64> {
     Ok(bytes)
 }
 
-/// The first of `length_bytes` bytes in which two files differ.
+/// The offset of the first difference within the first `length_bytes` bytes of two files.
 fn first_difference(one: &Path, other: &Path, length_bytes: u64) -> Result<Option<u64>> {
     let open = |path: &Path| File::open(path).map(BufReader::new).with_context(|| named(path));
     let (mut one, mut other) = (open(one)?.take(length_bytes), open(other)?.take(length_bytes));
@@ -178,7 +180,7 @@ mod tests {
     const MOVED: &str = "done/acct-2026-11-25-0000.csv";
 
     #[test]
-    fn finished_files_are_the_same_and_open_ones_begin_alike() {
+    fn finished_files_must_be_identical_and_open_files_a_prefix() {
         let same = check(&[(FIRST, "abc"), (SECOND, "de")], &[(MOVED, "abc"), (SECOND, "d")]);
         assert_eq!(same, Ok(Compared { files: 2, bytes: 4, absent: Vec::new() }));
         // One node is behind: the file that it is writing is finished on the other.
@@ -189,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn differences_are_told() {
+    fn differences_are_reported() {
         let cut = check(&[(FIRST, "ab"), (SECOND, "d")], &[(FIRST, "abc")]);
         assert!(cut.as_ref().is_err_and(|e| e.contains("finished with 2 bytes")), "{cut:?}");
         let other = check(&[(FIRST, "abX")], &[(FIRST, "abcd")]);

@@ -1,18 +1,18 @@
-//! Reading the accounting files of a node.
+//! Reads the accounting files of a node.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-/// One row by column name.
+/// One row, as a map from column name to value.
 pub type Row = HashMap<String, String>;
 
-/// The accounting files in `directory` whose name begins with `stem`, oldest first.
+/// The accounting files in `directory` whose names start with `stem`, oldest first.
 ///
 /// # Errors
 ///
-/// When the directory cannot be read.
+/// Fails if the directory cannot be read.
 pub fn files(directory: &Path, stem: &str) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory)? {
@@ -26,16 +26,16 @@ pub fn files(directory: &Path, stem: &str) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// All rows of these files.
+/// All rows of the accounting files whose names start with `stem`.
 ///
 /// # Errors
 ///
-/// When a file is no CSV with a header line.
+/// Fails if a file is not CSV with a header line.
 pub fn read(directory: &Path, stem: &str) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     for path in files(directory, stem)? {
         let text = std::fs::read(&path)?;
-        // The last line may be half written: rows count once they are whole.
+        // The last line may be partly written, so read only complete lines.
         let whole = text.iter().rposition(|b| *b == b'\n').map_or(0, |n| n + 1);
         let mut reader = csv::Reader::from_reader(&text[..whole]);
         let headers = reader.headers().with_context(|| path.display().to_string())?.clone();

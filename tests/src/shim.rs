@@ -1,5 +1,5 @@
-//! Slow disks, failing syncs, power cuts and clocks that jump: a library that is loaded into a node
-//! before all others (`shim.c`), and the files by which it is told what to do.
+//! Fault injection with `LD_PRELOAD`: slow disks, failing fsyncs, power cuts and clock jumps. The
+//! library (`shim.c`) is preloaded into a node and controlled through files.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -12,20 +12,21 @@ use anyhow::{Context, Result, ensure};
 
 const SOURCE: &str = include_str!("shim/shim.c");
 
-/// Places of the values in the control file.
+/// The offsets of the values in the control file.
 const DELAY: u64 = 0;
 const FAILURES: u64 = 8;
 const WALL: u64 = 16;
 const CONTROL: usize = 24;
 
-/// The variable by which a disk is slow all the time.
+/// The environment variable that sets a constant fsync delay, in microseconds.
 pub const ALWAYS_SLOW: &str = "CHAOS_DELAY_US";
 
-/// Names in a node's directory that are the harness's own, or logs for people.
+/// The files in a node's directory that a power cut leaves alone: the harness's own files and the
+/// logs.
 const OURS: [&str; 6] =
     ["config", "stderr", "mtad.log", "mtad.sock", "chaos-control", "chaos-synced"];
 
-/// The built library.
+/// The compiled library.
 #[derive(Clone, Debug)]
 pub struct Shim {
     library: PathBuf,
@@ -36,7 +37,7 @@ impl Shim {
     ///
     /// # Errors
     ///
-    /// When there is no compiler, or it complains.
+    /// Fails if there is no compiler or compilation fails.
     pub fn build(directory: &Path) -> Result<Self> {
         let (source, library) = (directory.join("shim/shim.c"), directory.join("shim.so"));
         fs::write(&source, SOURCE)?;
@@ -45,23 +46,23 @@ impl Shim {
             .args([&library, &source])
             .arg("-ldl")
             .output()
-            .context("there is no C compiler")?;
+            .context("cannot run the C compiler")?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         Ok(Self { library })
     }
 
-    /// The environment of any program all of whose syncs take so much longer.
+    /// The environment variables that add `delay` to every fsync of a program.
     #[must_use]
     pub fn always_slow(&self, delay: Duration) -> [(&'static str, String); 2] {
         let library = self.library.display().to_string();
         [("LD_PRELOAD", library), (ALWAYS_SLOW, delay.as_micros().to_string())]
     }
 
-    /// The environment of a node in `directory` that lets the library in.
+    /// The environment variables that preload the library into the node in `directory`.
     ///
     /// # Errors
     ///
-    /// When the control file cannot be written.
+    /// Fails if the control file cannot be written.
     pub fn environment(&self, directory: &Path) -> Result<Vec<(String, String)>> {
         let control = directory.join("chaos-control");
         if !control.exists() {
@@ -83,62 +84,62 @@ pub struct Control {
 }
 
 impl Control {
-    /// Of the node in `directory`.
+    /// Opens the control file of the node in `directory`.
     ///
     /// # Errors
     ///
-    /// When it was not started with the library.
+    /// Fails if the node was not started with the library.
     pub fn of(directory: &Path) -> Result<Self> {
         let path = directory.join("chaos-control");
-        let file = File::options().write(true).open(path).context("the node has no library")?;
+        let file = File::options().write(true).open(path).context("the node was not started with the fault injection library")?;
         Ok(Self { file })
     }
 
-    /// From now on every sync takes so much longer.
+    /// Adds `delay` to every fsync from now on.
     ///
     /// # Errors
     ///
-    /// When the file cannot be written.
+    /// Fails if the control file cannot be written.
     pub fn slow(&self, delay: Duration) -> Result<()> {
         let micros = u64::try_from(delay.as_micros())?;
         Ok(self.file.write_all_at(&micros.to_ne_bytes(), DELAY)?)
     }
 
-    /// So many of the next syncs fail with an input/output error.
+    /// Makes the next `syncs` fsyncs fail with an I/O error.
     ///
     /// # Errors
     ///
-    /// When the file cannot be written.
+    /// Fails if the control file cannot be written.
     pub fn fail(&self, syncs: u64) -> Result<()> {
         Ok(self.file.write_all_at(&syncs.to_ne_bytes(), FAILURES)?)
     }
 
-    /// The wall clock is off by so many milliseconds; the monotonic clock goes on as before.
+    /// Offsets the wall clock by `ms` milliseconds. The monotonic clock is not affected.
     ///
     /// # Errors
     ///
-    /// When the file cannot be written.
+    /// Fails if the control file cannot be written.
     pub fn shift_wall(&self, ms: i64) -> Result<()> {
         Ok(self.file.write_all_at(&ms.to_ne_bytes(), WALL)?)
     }
 }
 
-/// What a power cut took.
+/// The data lost in a simulated power cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Loss {
-    /// Files that became shorter.
+    /// The number of truncated files.
     pub files: usize,
-    /// Bytes that are gone.
+    /// The number of discarded bytes.
     pub bytes: u64,
 }
 
-/// Cuts every file of a node that has ended to what it had synced.
+/// Simulates a power cut by truncating every file of a stopped node to its last synced length.
 ///
 /// # Errors
 ///
-/// When a file cannot be read or cut.
+/// Fails if a file cannot be read or truncated.
 pub fn cut_power(directory: &Path) -> Result<Loss> {
-    let log = fs::read(directory.join("chaos-synced")).context("the node has no library")?;
+    let log = fs::read(directory.join("chaos-synced")).context("the node was not started with the fault injection library")?;
     let mut synced = HashMap::new();
     for record in log.as_chunks::<24>().0 {
         let word = |n: usize| record[n * 8..].first_chunk().map_or(0, |b| u64::from_ne_bytes(*b));
@@ -172,7 +173,7 @@ fn cut_below(directory: &Path, synced: &HashMap<(u64, u64), u64>, loss: &mut Los
 mod tests {
     use super::*;
 
-    /// A shell is no node, but it has a disk and a clock too.
+    /// Runs a shell script with the library preloaded, as a stand-in for a node.
     fn shell(shim: &Shim, directory: &Path, script: &str) -> String {
         let output = Command::new("sh")
             .args(["-c", script])
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_synced_is_gone_after_a_power_cut() {
+    fn unsynced_data_is_lost_in_a_power_cut() {
         let directory = tempfile::tempdir().unwrap();
         let build = tempfile::tempdir().unwrap();
         let shim = Shim::build(build.path()).unwrap();
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn syncs_fail_and_clocks_jump_as_told() {
+    fn fsync_failures_and_clock_jumps_are_injected() {
         let directory = tempfile::tempdir().unwrap();
         let build = tempfile::tempdir().unwrap();
         let shim = Shim::build(build.path()).unwrap();

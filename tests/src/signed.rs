@@ -1,5 +1,5 @@
-//! Zones signed with DNSSEC, served by a private `named` on loopback: a root of our own, zones
-//! below it that are signed, signed wrongly, or not signed.
+//! DNSSEC test zones, served by a private `named` on loopback: a private root, and zones below it
+//! that are signed correctly, signed with the wrong key, or unsigned.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -17,40 +17,40 @@ use crate::programs::{free_port, run};
 /// How a zone is signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signing {
-    /// From the root down.
+    /// Signed, with a valid chain of trust from the root.
     Good,
-    /// By another key than the one that its parent names.
+    /// Signed with a key that does not match the parent's DS record.
     WrongKey,
-    /// Not at all, and its parent says so.
+    /// Unsigned, with an insecure delegation from the parent.
     None,
 }
 
 /// A zone directly below the root.
 #[derive(Clone, Debug)]
 pub struct Zone {
-    /// Its name, without the final dot.
+    /// The zone's name, without the trailing dot.
     pub name: &'static str,
-    /// How it is signed.
+    /// How the zone is signed.
     pub signing: Signing,
-    /// Records as in a zone file; names are below the zone's.
+    /// Records in zone file syntax, with names relative to the zone.
     pub records: String,
 }
 
 /// Signed zones on disk.
 #[derive(Clone, Debug)]
 pub struct Files {
-    /// Clauses of `named.conf` that serve them.
+    /// The `named.conf` clauses that serve the zones.
     pub clauses: String,
-    /// A file with the key of their root.
+    /// The trust anchor file, with the root's key.
     pub anchors: PathBuf,
 }
 
 impl Files {
-    /// Signs `zones` and a root above them, into `directory`.
+    /// Signs `zones` and a root above them, and writes the files to `directory`.
     ///
     /// # Errors
     ///
-    /// When a program of bind9 is missing or fails.
+    /// Fails if a bind9 tool is missing or fails.
     pub async fn write(directory: &Path, zones: &[Zone]) -> Result<Self> {
         let mut root = format!("{SOA}ns.nic. 300 IN A 127.0.0.1\n");
         let mut clauses = String::new();
@@ -82,12 +82,12 @@ impl Files {
     }
 }
 
-/// A running name server; ends when dropped.
+/// A running name server; it stops when dropped.
 #[derive(Debug)]
 pub struct SignedZones {
-    /// Where it answers.
+    /// The address on which it listens.
     pub address: SocketAddr,
-    /// A file with the key of its root.
+    /// The trust anchor file, with the root's key.
     pub anchors: PathBuf,
     _server: Child,
 }
@@ -95,11 +95,11 @@ pub struct SignedZones {
 const SOA: &str = "@ 300 IN SOA ns.nic. root.nic. 1 3600 600 86400 5\n@ 300 IN NS ns.nic.\n";
 
 impl SignedZones {
-    /// Signs and serves `zones` out of `directory`.
+    /// Signs `zones` and serves them from `directory`.
     ///
     /// # Errors
     ///
-    /// When a program of bind9 is missing or fails.
+    /// Fails if a bind9 tool is missing or fails.
     pub async fn start(directory: &Path, zones: &[Zone]) -> Result<Self> {
         let Files { clauses, anchors } = Files::write(directory, zones).await?;
         let (address, server) = serve(directory, &clauses).await?;
@@ -107,24 +107,24 @@ impl SignedZones {
     }
 }
 
-/// What somebody between a node and its name server makes up.
+/// A response that a man in the middle between a node and its name server forges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forgery {
-    /// There are no TLSA records.
+    /// Claims that there are no TLSA records.
     NoTlsa,
-    /// There are other TLSA records than those that were asked for.
+    /// Answers with TLSA records of a name other than the queried one.
     OtherTlsa,
-    /// There is no domain whose MX records are asked for.
+    /// Answers MX queries with NXDOMAIN.
     NoDomain,
 }
 
-/// Stands between a node and `server`, and forges answers. The reason that they need no signature is
-/// the SOA record of `unsigned`, a zone that has none. Gives where it answers; it does so as long as
-/// the runtime lives.
+/// Starts a proxy between a node and `server` that forges responses. To make them look legitimately
+/// unsigned, it adds the SOA record of the unsigned zone `unsigned`. Returns the proxy's address;
+/// it runs for as long as the runtime lives.
 ///
 /// # Errors
 ///
-/// When no port can be had.
+/// Fails if no port can be bound.
 pub async fn forge(
     server: SocketAddr,
     forgery: Forgery,
@@ -142,7 +142,7 @@ pub async fn forge(
                     None => handed_on(server, &question).await,
                 };
                 if let Ok(reply) = reply {
-                    // A client that is gone asks nobody any more.
+                    // A send error means that the client is gone.
                     let _ = socket.send_to(&reply, peer).await;
                 }
             });
@@ -151,14 +151,15 @@ pub async fn forge(
     Ok(address)
 }
 
-/// The forged reply to a question; none to those that nobody minds.
+/// The forged response to a query; `None` for queries that are passed through.
 fn forged(packet: &[u8], forgery: Forgery, unsigned: &str) -> Option<Vec<u8>> {
     let mut at = 12;
     while *packet.get(at)? != 0 {
         at += 1 + usize::from(packet[at]);
     }
     let question = packet.get(12..at + 5)?;
-    // Good answers of a server that asks others; the last digit says whether the name exists.
+    // The flags of a recursive resolver's response. The last digit is the response code: NOERROR or
+    // NXDOMAIN.
     let (asked, flags) = match forgery {
         Forgery::NoTlsa | Forgery::OtherTlsa => (TYPE_TLSA, 0x8180_u16),
         Forgery::NoDomain => (TYPE_MX, 0x8183),
@@ -169,21 +170,22 @@ fn forged(packet: &[u8], forgery: Forgery, unsigned: &str) -> Option<Vec<u8>> {
     let mut zone = vec![u8::try_from(unsigned.len()).ok()?];
     zone.extend(unsigned.bytes());
     zone.push(0);
-    // Two names, which are the root's, and five numbers.
+    // The SOA data: two names, both the root, and five numbers.
     let mut soa = vec![0, 0];
     soa.extend([0_u8, 0, 0, 60].repeat(5));
     let mut tlsa = vec![3, 1, 1];
     tlsa.extend([0_u8; 32]);
     let reason = record(&zone, TYPE_SOA, &soa);
     let (others, records) = if forgery == Forgery::OtherTlsa {
-        // What was asked for is there, too, but where nobody looks for signatures.
+        // The queried record is included too, but in the additional section, where signatures are
+        // not checked.
         let asked = record(&QUESTION, TYPE_TLSA, &tlsa);
         (1, [record(&zone, TYPE_TLSA, &tlsa), reason, asked].concat())
     } else {
         (0, reason)
     };
     let mut reply = packet[..2].to_vec();
-    // One question, answers, one reason, and what is added.
+    // The flags, then the counts of the question, answer, authority and additional sections.
     for word in [flags, 1, others, 1, others] {
         reply.extend(word.to_be_bytes());
     }
@@ -195,10 +197,10 @@ fn forged(packet: &[u8], forgery: Forgery, unsigned: &str) -> Option<Vec<u8>> {
 const TYPE_SOA: u16 = 6;
 const TYPE_MX: u16 = 15;
 const TYPE_TLSA: u16 = 52;
-/// The name in the question, which is found there.
+/// A compression pointer to the query name.
 const QUESTION: [u8; 2] = [0xC0, 12];
 
-/// A record with a minute to live.
+/// Encodes a record with a TTL of one minute.
 fn record(owner: &[u8], kind: u16, data: &[u8]) -> Vec<u8> {
     let mut record = owner.to_vec();
     record.extend(kind.to_be_bytes());
@@ -228,7 +230,7 @@ fn clause(name: &str, file: &Path) -> String {
     format!("zone \"{name}\" {{ type primary; file \"{}\"; }};\n", file.display())
 }
 
-/// Makes a key that signs everything of a zone; gives the stem of its files.
+/// Generates a combined signing key for a zone, and returns the stem of its file names.
 async fn keygen(directory: &Path, zone: &str) -> Result<String> {
     let directory = directory.display().to_string();
     let arguments = ["-q", "-K", &directory, "-a", "ECDSAP256SHA256", "-f", "KSK", zone];
@@ -242,7 +244,8 @@ async fn sign(directory: &Path, zone: &str, file: &Path) -> Result<String> {
     let record = std::fs::read_to_string(format!("{key_file}.key"))?;
     let text = std::fs::read_to_string(&file)?;
     std::fs::write(&file, format!("{text}\n{record}"))?;
-    // -z: the one key signs all. -P: no complaints about that.
+    // `-z` signs everything with the one key, and `-P` skips the verification that would object to
+    // that.
     let arguments = ["-z", "-P", "-K", &place, "-d", &place, "-o", zone, &file, &key_file];
     run("dnssec-signzone", &arguments).await?;
     Ok(key)
@@ -272,9 +275,9 @@ async fn serve(directory: &Path, zones: &str) -> Result<(SocketAddr, Child)> {
         .stderr(log)
         .kill_on_drop(true)
         .spawn()
-        .context("named does not start; it is in the package bind9")?;
+        .context("cannot start named; it is in the package bind9")?;
     let address = SocketAddr::from(([127, 0, 0, 1], port));
-    let answers = eventually("named answers", async || {
+    let answers = eventually("named to respond", async || {
         asked(address).await.unwrap_or_default().then_some(())
     });
     let log = directory.join("named.log");
@@ -282,13 +285,13 @@ async fn serve(directory: &Path, zones: &str) -> Result<(SocketAddr, Child)> {
     Ok((address, server))
 }
 
-/// Debian keeps it where only the administrator looks.
+/// The path of `named`. Debian installs it in `/usr/sbin`, which only root has on the `PATH`.
 fn named() -> PathBuf {
     let usual = PathBuf::from("/usr/sbin/named");
     if usual.exists() { usual } else { "named".into() }
 }
 
-/// Is there an answer to a question for the root's SOA record?
+/// Whether the server answers a query for the root's SOA record.
 async fn asked(server: SocketAddr) -> Result<bool> {
     let socket = UdpSocket::bind("127.0.0.1:0").await?;
     let question = [0, 7, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 6, 0, 1];
@@ -296,7 +299,7 @@ async fn asked(server: SocketAddr) -> Result<bool> {
     let mut answer = [0; 512];
     let waiting = socket.recv_from(&mut answer);
     let (size, _) = tokio::time::timeout(std::time::Duration::from_secs(1), waiting).await??;
-    ensure!(size > 12, "a short answer");
-    // No error, and at least one record.
+    ensure!(size > 12, "the DNS response is too short");
+    // Require NOERROR and at least one answer record.
     Ok(answer[3] & 15 == 0 && answer[7] > 0)
 }

@@ -1,6 +1,7 @@
-//! A receiving SMTP server that behaves as told and remembers what came.
+//! A scriptable SMTP sink that records the messages it receives.
 //!
-//! It is deliberately simple and shares no code with the node: a second opinion on the protocol.
+//! It is deliberately simple and shares no code with the node, so that it is an independent check
+//! of the protocol.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -15,52 +16,54 @@ use tokio_rustls::TlsAcceptor;
 /// How the server behaves.
 #[derive(Clone)]
 pub struct Behaviour {
-    /// What happens about encryption.
+    /// How the server handles STARTTLS.
     pub tls: Tls,
-    /// Answers a recipient with this line instead of `250`, when its address contains the key.
+    /// Pairs of a substring and a reply: a recipient whose address contains the substring gets that
+    /// reply instead of `250`.
     pub recipient_replies: Vec<(String, String)>,
-    /// Drops the connection after the final dot instead of answering, this many times.
+    /// How many times to drop the connection after the final dot instead of replying.
     pub drop_after_dot: u32,
-    /// Says nothing after the final dot, this many times.
+    /// How many times to hang after the final dot without replying.
     pub silent_after_dot: u32,
-    /// Extensions besides STARTTLS.
+    /// The advertised extensions other than STARTTLS.
     pub extensions: Vec<String>,
-    /// Sees all that happens, and decides replies; the server then keeps no message itself.
+    /// An observer that sees all events and decides the replies. With one, the server stores no
+    /// messages itself.
     pub observer: Option<Arc<dyn Observer>>,
 }
 
-/// Sees what happens at a server, and has a say in it: here it takes everything.
+/// Observes a sink's events and can override its replies. The default methods accept everything.
 pub trait Observer: Send + Sync {
-    /// A client has connected; gives the connection's number, or the reply that sends it away.
+    /// Called when a client connects. Returns a number for the connection.
     ///
     /// # Errors
     ///
-    /// The reply, when the client is not wanted.
+    /// Returns the reply with which to reject the client.
     fn opened(&self, _peer: SocketAddr) -> Result<u32, String> {
         Ok(0)
     }
 
-    /// A command came.
+    /// Called for each command.
     fn command(&self, _connection: u32, _line: &str, _encrypted: bool) {}
 
-    /// A recipient was named; gives a reply other than `250`.
+    /// Called for each recipient. Returns the reply if it should not be `250`.
     fn recipient(&self, _argument: &str) -> Option<String> {
         None
     }
 
-    /// The final dot came; gives the reply and how long to wait before it.
+    /// Called at the final dot. Returns the delay before the reply, and the reply.
     fn arrived(&self, _connection: u32, _message: &Received) -> (Duration, String) {
         (Duration::ZERO, "250 2.0.0 taken".to_owned())
     }
 
-    /// The reply to the final dot was written.
+    /// Called after the reply to the final dot was written.
     fn replied(&self, _connection: u32) {}
 
-    /// The connection has ended.
+    /// Called when the connection has ended.
     fn closed(&self, _connection: u32) {}
 }
 
-/// What happens about encryption.
+/// How a sink handles STARTTLS.
 #[derive(Clone)]
 pub enum Tls {
     /// STARTTLS is not offered.
@@ -69,7 +72,7 @@ pub enum Tls {
     Offered(Arc<rustls::ServerConfig>),
     /// STARTTLS is offered and refused with this reply.
     Refused(String),
-    /// STARTTLS is offered, and the handshake is answered with bytes that are not TLS.
+    /// STARTTLS is offered, but the server answers the handshake with bytes that are not TLS.
     BrokenHandshake,
 }
 
@@ -89,7 +92,7 @@ impl Behaviour {
         }
     }
 
-    /// Answers recipients whose address contains `part` with `reply`.
+    /// Makes the server send `reply` for recipients whose address contains `part`.
     #[must_use]
     pub fn answering(mut self, part: &str, reply: &str) -> Self {
         self.recipient_replies.push((part.to_owned(), reply.to_owned()));
@@ -97,18 +100,18 @@ impl Behaviour {
     }
 }
 
-/// One message as it came.
+/// A received message.
 #[derive(Clone, Debug)]
 pub struct Received {
     /// `MAIL FROM` argument, parameters included.
     pub mail: String,
     /// Accepted `RCPT TO` arguments.
     pub recipients: Vec<String>,
-    /// The message, unstuffed, CRLF line ends.
+    /// The message data with dot-stuffing removed and CRLF line endings.
     pub data: Vec<u8>,
-    /// It came over TLS.
+    /// Whether it arrived over TLS.
     pub encrypted: bool,
-    /// The client showed a certificate.
+    /// Whether the client presented a certificate.
     pub client_certificate: bool,
     /// Name given in EHLO.
     pub helo: String,
@@ -127,7 +130,7 @@ struct Log {
 
 /// A running server; it stops when dropped.
 pub struct Sink {
-    /// Where it listens.
+    /// The address on which it listens.
     pub address: SocketAddr,
     log: Arc<Log>,
     stop: watch::Sender<()>,
@@ -138,23 +141,23 @@ impl Sink {
     ///
     /// # Errors
     ///
-    /// When no port can be had.
+    /// Fails if no port can be bound.
     pub async fn start(behaviour: Behaviour) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         Self::on(listener, behaviour)
     }
 
-    /// Starts a server on this socket.
+    /// Starts a server on this listener.
     ///
     /// # Errors
     ///
-    /// When the socket has no address.
+    /// Fails if the listener has no local address.
     pub fn on(listener: TcpListener, behaviour: Behaviour) -> Result<Self> {
         let address = listener.local_addr()?;
         let log = Arc::new(Log::default());
-        *log.drops_left.lock().expect("no holder panics") = behaviour.drop_after_dot;
+        *log.drops_left.lock().expect("the lock is not poisoned") = behaviour.drop_after_dot;
         let (stop, mut stopped) = watch::channel(());
-        *log.silences_left.lock().expect("no holder panics") = behaviour.silent_after_dot;
+        *log.silences_left.lock().expect("the lock is not poisoned") = behaviour.silent_after_dot;
         let shared = Arc::clone(&log);
         tokio::spawn(async move {
             loop {
@@ -167,7 +170,7 @@ impl Sink {
                 };
                 let (behaviour, log) = (behaviour.clone(), Arc::clone(&shared));
                 tokio::spawn(async move {
-                    // A client that breaks the connection is its own business.
+                    // Connection errors are ignored, because clients may disconnect at any time.
                     let _ = serve(stream, peer, behaviour, &log).await;
                 });
             }
@@ -178,16 +181,16 @@ impl Sink {
     /// All messages so far.
     #[must_use]
     pub fn messages(&self) -> Vec<Received> {
-        self.log.messages.lock().expect("no holder panics").clone()
+        self.log.messages.lock().expect("the lock is not poisoned").clone()
     }
 
     /// How many TLS handshakes failed.
     #[must_use]
     pub fn handshakes_failed(&self) -> u32 {
-        *self.log.handshakes_failed.lock().expect("no holder panics")
+        *self.log.handshakes_failed.lock().expect("the lock is not poisoned")
     }
 
-    /// Waits until `count` messages have come.
+    /// Waits until `count` messages have arrived.
     pub async fn wait_for(&self, count: usize) -> Vec<Received> {
         loop {
             let changed = self.log.changed.notified();
@@ -202,7 +205,7 @@ impl Sink {
 
 impl Drop for Sink {
     fn drop(&mut self) {
-        // Nobody listens any more when the task has ended already.
+        // Sending fails if the task has already ended, which is harmless.
         let _ = self.stop.send(());
     }
 }
@@ -235,7 +238,7 @@ async fn serve(stream: TcpStream, peer: SocketAddr, behaviour: Behaviour, log: &
         Tls::Offered(config) => {
             let accepted = TlsAcceptor::from(Arc::clone(config)).accept(stream.into_inner()).await;
             let Ok(stream) = accepted else {
-                *log.handshakes_failed.lock().expect("no holder panics") += 1;
+                *log.handshakes_failed.lock().expect("the lock is not poisoned") += 1;
                 return Ok(());
             };
             session.encrypted = true;
@@ -243,7 +246,7 @@ async fn serve(stream: TcpStream, peer: SocketAddr, behaviour: Behaviour, log: &
             session.run(&mut BufReader::new(stream)).await?;
         }
         Tls::BrokenHandshake => {
-            *log.handshakes_failed.lock().expect("no holder panics") += 1;
+            *log.handshakes_failed.lock().expect("the lock is not poisoned") += 1;
             let mut line = [0; 64];
             let mut stream = stream.into_inner();
             tokio::io::AsyncReadExt::read(&mut stream, &mut line).await?;
@@ -254,7 +257,7 @@ async fn serve(stream: TcpStream, peer: SocketAddr, behaviour: Behaviour, log: &
     Ok(())
 }
 
-/// A connection that somebody watches; its end is told when this is dropped.
+/// An observed connection. Dropping it notifies the observer that the connection has ended.
 struct Watched<'a> {
     observer: &'a dyn Observer,
     connection: u32,
@@ -363,7 +366,7 @@ impl Session<'_> {
         "250 2.1.5 ok\r\n".to_owned()
     }
 
-    /// False when the connection is to be dropped.
+    /// Handles `DATA`. Returns false if the connection should be dropped.
     async fn data<S>(
         &self,
         stream: &mut BufReader<S>,
@@ -382,7 +385,7 @@ impl Session<'_> {
         loop {
             let start = data.len();
             let n = stream.read_until(b'\n', &mut data).await?;
-            anyhow::ensure!(n > 0, "the connection ended within a message");
+            anyhow::ensure!(n > 0, "the connection closed in the middle of a message");
             if &data[start..] == b".\r\n" {
                 data.truncate(start);
                 break;
@@ -409,7 +412,7 @@ impl Session<'_> {
             observer.replied(*connection);
             return Ok(true);
         }
-        self.log.messages.lock().expect("no holder panics").push(received);
+        self.log.messages.lock().expect("the lock is not poisoned").push(received);
         self.log.changed.notify_waiters();
         if take_one(&self.log.drops_left) {
             return Ok(false);
@@ -417,14 +420,14 @@ impl Session<'_> {
         if take_one(&self.log.silences_left) {
             std::future::pending::<()>().await;
         }
-        stream.write_all(b"250 2.0.0 taken\r\n").await.context("cannot answer the message")?;
+        stream.write_all(b"250 2.0.0 taken\r\n").await.context("cannot send the reply to the message")?;
         Ok(true)
     }
 }
 
-/// True as often as there is something left.
+/// Decrements the counter, and returns whether it was above zero.
 fn take_one(left: &Mutex<u32>) -> bool {
-    let mut left = left.lock().expect("no holder panics");
+    let mut left = left.lock().expect("the lock is not poisoned");
     let some = *left > 0;
     *left = left.saturating_sub(1);
     some

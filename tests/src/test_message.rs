@@ -1,16 +1,16 @@
-//! Test messages that can be recognised: a number in every recipient's address and in the
-//! Message-ID, and a checksum over the body.
+//! Verifiable test messages: each has a number in every recipient address and in the Message-ID,
+//! and a checksum of its body.
 
 use std::fmt::Write as _;
 
 use crate::history::Recipient;
 
-/// What the receivers are asked to do with a recipient.
+/// How the receivers should treat a recipient.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Take it.
+    /// Accept the recipient.
     Mail,
-    /// Refuse it for good.
+    /// Reject the recipient permanently.
     Bounce,
 }
 
@@ -29,7 +29,7 @@ pub fn address(recipient: Recipient, kind: Kind, domain: &str) -> String {
     format!("{}{recipient}@{domain}", kind.letter())
 }
 
-/// Reads an address that [`address`] made, with or without angle brackets and parameters.
+/// Parses an address built by [`address`], with or without angle brackets and parameters.
 #[must_use]
 pub fn recognise(address: &str) -> Option<(Kind, Recipient)> {
     let text = address.trim_start_matches('<');
@@ -45,13 +45,14 @@ pub fn recognise(address: &str) -> Option<(Kind, Recipient)> {
 
 const LINE: &str = "The quick brown fox jumps over the lazy dog, and the dog does not mind it.";
 
-/// The text of message `id` with a body of about `size` bytes, CRLF line ends, dots not doubled.
+/// The content of message `id`, with a body of about `size` bytes and CRLF line endings, not
+/// dot-stuffed.
 #[must_use]
 pub fn text(id: u32, size: usize) -> String {
     let mut body = String::with_capacity(size + LINE.len() + 16);
     let mut number = 0;
     while body.len() < size {
-        // Some lines begin with a dot, so that doubling and undoubling are part of every run.
+        // Some lines start with a dot, so that every run exercises dot-stuffing.
         let dot = if number % 7 == 3 { "." } else { "" };
         let _infallible = write!(body, "{dot}{id} {number} {LINE}\r\n");
         number += 1;
@@ -63,7 +64,7 @@ pub fn text(id: u32, size: usize) -> String {
     )
 }
 
-/// Is this message, as it arrived, the one that [`text`] made?
+/// Whether a received message still has the body that [`text`] generated.
 #[must_use]
 pub fn is_intact(data: &[u8]) -> bool {
     let end = data.windows(4).position(|four| four == b"\r\n\r\n");
@@ -78,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_read_back() {
+    fn addresses_round_trip() {
         let recipient = Recipient { id: 12, n: 3 };
         for kind in [Kind::Mail, Kind::Bounce] {
             let text = address(recipient, kind, "one.example");
@@ -91,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_message_is_seen() {
+    fn a_modified_message_is_detected() {
         let text = text(7, 2000);
         assert!(is_intact(format!("Received: by x\r\n{text}").as_bytes()));
         assert!(text.contains("\r\n."), "no line begins with a dot");

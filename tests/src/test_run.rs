@@ -1,4 +1,5 @@
-//! One run: a cluster, receivers, a load, faults, and what was seen of all that.
+//! A test run: a cluster, its receivers, a load and injected faults, and the history observed
+//! during the run.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -21,54 +22,55 @@ use crate::shim::Shim;
 use crate::sink::Tls;
 use crate::{rows, test_message};
 
-/// What a node sent before it was killed reaches a receiver so much later at most.
+/// The longest time that data sent by a node just before it was killed takes to reach a receiver.
 const SLACK: Duration = Duration::from_millis(500);
-/// Between two looks at whether all is done.
+/// The interval between checks for completion.
 const PAUSE: Duration = Duration::from_millis(300);
-/// What a node accepted within this time before its death it was itself to send.
+/// Mail that a node accepted within this time before it was killed is assumed to have been that
+/// node's to deliver.
 const RECENT: Duration = Duration::from_millis(1500);
-/// How long it may take until somebody takes over.
+/// How long another node may take to take over.
 const TAKEOVER: Duration = Duration::from_secs(120);
-/// How long replicas of the accounting files may take to become the same.
+/// How long replicas of the accounting files may take to converge.
 const EQUAL_AFTER: Duration = Duration::from_secs(20);
 
-/// A receiver to be, and what the configuration says of its domain.
+/// The specification of a receiver, and the configuration of its domain.
 #[derive(Clone, Debug, Default)]
 pub struct Target {
-    /// The domain.
+    /// The domain that the receiver serves.
     pub domain: String,
-    /// Directives of the domain.
+    /// Additional directives for the `<domain>` block.
     pub directives: String,
-    /// It offers STARTTLS, and the domain requires it.
+    /// Whether the receiver offers STARTTLS and the domain requires it.
     pub encrypted: bool,
-    /// How it treats what comes.
+    /// The receiver's delays, deferral rates and connection limit.
     pub manner: Manner,
 }
 
-/// What to set up.
+/// The specification of a test run.
 pub struct Setting {
     /// Number of nodes.
     pub nodes: u8,
-    /// Where they live.
+    /// The network on which the nodes run.
     pub place: Place,
-    /// Directory for everything.
+    /// The directory for all files of the run.
     pub directory: PathBuf,
-    /// Receivers.
+    /// The receivers to start.
     pub targets: Vec<Target>,
-    /// More configuration.
+    /// Additional shared configuration.
     pub more: String,
-    /// Loads this library into every node.
+    /// A fault injection library to preload into every node.
     pub shim: Option<Shim>,
-    /// Gives every node a file system of so many MiB.
+    /// If set, every node gets its own file system of this many MiB.
     pub disk_mib: Option<u32>,
-    /// Puts a proxy before every cluster listener.
+    /// Whether to put a proxy in front of every cluster listener.
     pub proxies: bool,
-    /// Another `mtad` for the first start of every node.
+    /// An alternative `mtad` binary for each node's first start.
     pub program: Option<PathBuf>,
 }
 
 impl Setting {
-    /// A cluster without anything special.
+    /// A specification without fault injection or additional configuration.
     #[must_use]
     pub fn new(nodes: u8, place: Place, directory: PathBuf, targets: Vec<Target>) -> Self {
         let (more, shim, disk_mib, proxies) = (String::new(), None, None, false);
@@ -76,17 +78,17 @@ impl Setting {
     }
 }
 
-/// A run that goes on.
+/// A test run in progress.
 pub struct Trial {
-    /// The cluster.
+    /// The cluster under test.
     pub cluster: Cluster,
     /// The receivers, in the order of the targets.
     pub receivers: Vec<Receiver>,
-    /// What they saw.
+    /// The log of everything that the receivers saw.
     pub ledger: Arc<Ledger>,
-    /// All times count from here.
+    /// The start of the run, to which all times are relative.
     pub start: Instant,
-    /// Limits that hold during the run.
+    /// The limits that must hold during the run.
     pub limits: Vec<Limit>,
     faults: Vec<Fault>,
     minorities: Vec<Minority>,
@@ -94,11 +96,11 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// Starts receivers and cluster.
+    /// Starts the receivers and the cluster.
     ///
     /// # Errors
     ///
-    /// When one of them cannot be started.
+    /// Fails if any of them cannot be started.
     pub async fn start(setting: Setting) -> Result<Self> {
         let Setting { nodes, place, directory, targets, more, shim, disk_mib, proxies, program } =
             setting;
@@ -138,7 +140,7 @@ impl Trial {
         self.start.elapsed()
     }
 
-    /// Starts a load on the nodes that belong to the cluster now.
+    /// A default load of `most` messages for the cluster's current nodes. It is not started yet.
     #[must_use]
     pub fn load(&self, most: u32) -> Load {
         let domains: Vec<&str> = self.receivers.iter().map(|r| r.domain.as_str()).collect();
@@ -151,19 +153,19 @@ impl Trial {
         Source::start(load, self.start)
     }
 
-    /// Notes a fault that begins at `from` and whose effects at receivers are over now.
+    /// Records a fault that began at `from` and whose effects on the receivers end now.
     pub fn note(&mut self, what: &str, node: Option<u8>, from: At) {
         let (what, until) = (what.to_owned(), self.now() + SLACK);
         self.faults.push(Fault { what, node, from, until, frozen: false });
     }
 
-    /// Notes a fault that begins now and goes on; [`Trial::over`] ends it.
+    /// Records the start of an ongoing fault; `end_faults` ends it.
     pub fn begin(&mut self, what: &str, node: Option<u8>, frozen: bool) {
         let (what, from) = (what.to_owned(), self.now());
         self.faults.push(Fault { what, node, from, until: At::MAX, frozen });
     }
 
-    /// Ends what [`Trial::begin`] began.
+    /// Ends all ongoing faults.
     pub fn over(&mut self) {
         let now = self.now() + SLACK;
         for fault in self.faults.iter_mut().filter(|fault| fault.until == At::MAX) {
@@ -177,17 +179,17 @@ impl Trial {
         &self.faults
     }
 
-    /// Notes that a node has been without a majority from `from` until now.
+    /// Records that a node has had no quorum from `from` until now.
     pub fn note_minority(&mut self, node: u8, from: At) {
         let until = self.now();
         self.minorities.push(Minority { node, from, until });
     }
 
-    /// Kills a node and notes it; gives the moment.
+    /// Kills a node, records the fault, and returns its time.
     ///
     /// # Errors
     ///
-    /// When it does not run.
+    /// Fails if the node is not running.
     pub async fn kill(&mut self, node: u8) -> Result<At> {
         let from = self.now();
         self.cluster.kill(node).await?;
@@ -195,12 +197,13 @@ impl Trial {
         Ok(from)
     }
 
-    /// From the kill of a node until another one brings a message that the dead one had accepted just
-    /// before and whose delivery it had not recorded; none when it had nothing to send.
+    /// Measures the failover time: from the kill until another node delivers a message that the
+    /// killed node had just accepted but not yet delivered. Returns `None` if it had nothing to
+    /// deliver.
     ///
     /// # Errors
     ///
-    /// When nobody takes over within two minutes.
+    /// Fails if no node takes over within two minutes.
     pub async fn takeover(
         &self,
         sent: &[Sent],
@@ -208,7 +211,7 @@ impl Trial {
         killed: At,
     ) -> Result<Option<Duration>> {
         let done = self.ledger.answered(killed);
-        // What it accepted earlier may have had another leader since.
+        // Mail accepted earlier may have moved to another leader in the meantime.
         let recent = killed.saturating_sub(RECENT)..killed;
         let by_victim = |sent: &&Sent| {
             let last = sent.attempts.last();
@@ -236,10 +239,11 @@ impl Trial {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        timeout(TAKEOVER, resumed).await.context("nobody took over").map(Some)
+        timeout(TAKEOVER, resumed).await.context("no node took over").map(Some)
     }
 
-    /// Waits until all that was accepted has a row; gives what still has none when time is up.
+    /// Waits until every accepted recipient has an accounting row. Returns those that still have
+    /// none at the timeout.
     pub async fn settle(&self, sent: &[Sent], patience: Duration) -> HashSet<Recipient> {
         let accepted = sent.iter().filter(|sent| sent.is_accepted());
         let wanted: HashSet<Recipient> = accepted.flat_map(Sent::recipients).collect();
@@ -258,11 +262,11 @@ impl Trial {
         }
     }
 
-    /// Everything that was seen.
+    /// Collects the full history of the run.
     ///
     /// # Errors
     ///
-    /// When an accounting file cannot be read.
+    /// Fails if an accounting file cannot be read.
     pub async fn history(&self, sent: Vec<Sent>) -> Result<History> {
         let queued = self.cluster.queued().await.unwrap_or(0);
         let replicas = self.replicas().await?;
@@ -272,7 +276,8 @@ impl Trial {
         Ok(History { queued, rows: best.unwrap_or_default(), replicas, ..self.traffic(sent) })
     }
 
-    /// What the load source and the receivers saw, without anything that is read from the nodes.
+    /// The history as seen by the load generator and the receivers, without any data read from the
+    /// nodes.
     #[must_use]
     pub fn traffic(&self, sent: Vec<Sent>) -> History {
         let (connections, transactions, tried) = self.ledger.copy();
@@ -289,8 +294,8 @@ impl Trial {
         }
     }
 
-    /// The files of the nodes that have a replica of the accounting group, once they are the same,
-    /// or as they are when that takes too long.
+    /// Reads the accounting files of all voters of the accounting group, after waiting a limited
+    /// time for them to converge.
     async fn replicas(&self) -> Result<Vec<Replica>> {
         let voters = self.accounting_voters().await;
         let load = || voters.iter().map(|node| replica(*node, self.cluster.member(*node)));
@@ -303,7 +308,7 @@ impl Trial {
                 sleep(PAUSE).await;
             }
         };
-        // Files that stay different are for the laws to judge.
+        // Files that still differ are reported by the invariant check.
         if let Ok(read) = timeout(EQUAL_AFTER, equal).await {
             read?;
         }
@@ -338,7 +343,7 @@ fn configuration(targets: &[Target], receivers: &[Receiver], more: &str) -> Stri
     text + more
 }
 
-/// Terminal rows of a node, in the order of the files.
+/// The delivery and bounce rows of a node, in file order.
 pub(crate) fn read(directory: &Path) -> Result<Vec<Row>> {
     let row = |row: rows::Row| {
         let (_, recipient) = test_message::recognise(row.get("rcpt")?)?;

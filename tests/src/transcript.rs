@@ -1,80 +1,86 @@
-//! The format of `tests/transcripts/*.txt`: what a client sends, what the server answers.
+//! The parser for the SMTP transcripts in `tests/transcripts/*.txt`, which list what a client sends
+//! and what the server must reply.
 //!
 //! ```text
 //! # A comment.
 //! @config                  lines of configuration up to @end
 //! @end
 //! S: 250 2.1.0 MAIL ok     the server's next line
-//! S: ~^250-SIZE \d+$       the same, as a regular expression
+//! S: ~^250-SIZE \d+$       the server's next line, as a regular expression
 //! C: MAIL FROM:<a@b.c>     a line from the client; CRLF is added
-//! C< a\nb\r\n              bytes from the client: \r \n \0 \t \\ \xHH, nothing is added
-//! @repeat 100 C: NOOP      the same step a number of times
+//! C< TEXT                  raw bytes from the client, with backslash escapes; nothing is added
+//! @repeat 100 C: NOOP      one step, repeated
 //! ```
 //!
-//! Client steps without a server's line in between are sent in one piece, and also in all kinds of
-//! other pieces, unless the transcript says `@once`. The other steps are variants of [`Step`].
+//! The escapes of `C<` are `\r\n` (CR and LF, also separately), `\0`, `\t`, `\\` and `\xHH`.
+//!
+//! Consecutive client steps are sent in one write, and also split in many other ways, unless the
+//! transcript contains `@once`. The remaining steps are described at [`Step`].
 
 use std::fs::DirEntry;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 
-/// One file.
+/// A parsed transcript file.
 #[derive(Clone, Debug)]
 pub struct Transcript {
-    /// For messages about it.
+    /// The file name, for error messages.
     pub name: String,
-    /// Text of the configuration that it needs.
+    /// The configuration that the transcript needs.
     pub config: String,
-    /// How the client's bytes are cut matters to it: send each group in one piece.
+    /// Whether the result depends on how the client's bytes are split, so that each group must be
+    /// sent in one write.
     pub once: bool,
     /// Steps with their line numbers.
     pub steps: Vec<(usize, Step)>,
 }
 
-/// One step.
+/// One step of a transcript.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// `C:` and `C<`.
+    /// `C:` and `C<`: bytes that the client sends.
     Client(Vec<u8>),
-    /// `S:` with the whole line.
+    /// `S:`: the exact line that the server must send.
     Server(String),
-    /// `S: ~` with a regular expression.
+    /// `S: ~`: a regular expression that the server's next line must match.
     ServerLike(String),
-    /// `@early`: the client's next bytes come before the banner. First step.
+    /// `@early`: the client sends its next bytes before the banner. Must be the first step.
     Early,
-    /// `@tls [user]`: the handshake, with the certificate of this user.
+    /// `@tls [user]`: the TLS handshake, optionally with this user's client certificate.
     Tls(Option<String>),
     /// `@cram-md5 user password`: the response to the challenge in the last line.
     CramMd5 {
-        /// Name.
+        /// The user name.
         user: String,
-        /// Password.
+        /// The user's password.
         password: String,
     },
-    /// `@messages n`: so many have been stored.
+    /// `@messages n`: asserts that `n` messages have been stored.
     Messages(usize),
-    /// `@body text`: the text of the last one, in the notation of `C<`.
+    /// `@body text`: asserts the content of the last stored message, in the notation of `C<`.
     Body(Vec<u8>),
-    /// `@closed`: the server has closed the connection.
+    /// `@closed`: asserts that the server has closed the connection.
     Closed,
-    /// `@wait n`: so many seconds pass. Only where time can be set.
+    /// `@wait n`: advances the clock by `n` seconds. Requires the simulated server.
     Wait(u64),
-    /// `@overload on|off`: the node takes no new message. Only where it can be told so.
+    /// `@overload on|off`: makes the node stop or resume accepting new messages. Requires the
+    /// simulated server.
     Overload(bool),
-    /// `@shed`: no memory is left for the message being received. As above.
+    /// `@shed`: no memory is left for the message being received. Requires the simulated server.
     Shed,
-    /// `@refuse text`: the next message is not stored, or its sender not wanted. As above.
+    /// `@refuse text`: storing the next message fails, or its sender is rejected. Requires the
+    /// simulated server.
     Refuse(String),
-    /// `@drain`: the node begins to stop. As above.
+    /// `@drain`: the node starts to shut down. Requires the simulated server.
     Drain,
 }
 
-/// All transcripts there are.
+/// Loads all transcripts.
 ///
 /// # Errors
 ///
-/// When a file cannot be read, or has a line that is wrong.
+/// Fails if a file cannot be read or has an invalid line.
 pub fn all() -> Result<Vec<Transcript>> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts");
     let read = |entry: std::io::Result<DirEntry>| {
@@ -85,7 +91,7 @@ pub fn all() -> Result<Vec<Transcript>> {
     std::fs::read_dir(directory)?.map(read).collect()
 }
 
-/// Client steps that follow each other become one.
+/// Merges consecutive client steps into one.
 #[must_use]
 pub fn grouped(steps: &[(usize, Step)]) -> Vec<(usize, Step)> {
     let mut groups: Vec<(usize, Step)> = Vec::new();
@@ -99,11 +105,11 @@ pub fn grouped(steps: &[(usize, Step)]) -> Vec<(usize, Step)> {
 }
 
 impl Transcript {
-    /// Reads a file's text.
+    /// Parses a transcript.
     ///
     /// # Errors
     ///
-    /// With the line that is wrong.
+    /// Fails on an invalid line, which the error quotes.
     pub fn parse(name: &str, text: &str) -> Result<Self> {
         let mut read =
             Self { name: name.to_owned(), config: String::new(), once: false, steps: Vec::new() };
@@ -126,7 +132,8 @@ impl Transcript {
         Ok(read)
     }
 
-    /// True when it needs a server whose time, memory or store can be set.
+    /// Whether the transcript needs a simulated server, whose clock, memory and store the test
+    /// controls.
     #[must_use]
     pub fn needs_a_double(&self) -> bool {
         self.steps.iter().any(|(_, step)| match step {
@@ -173,7 +180,7 @@ fn step(line: &str) -> Result<Step> {
         "@early" => Step::Early,
         "@tls" => Step::Tls((!rest.is_empty()).then(|| rest.to_owned())),
         "@cram-md5" => {
-            let (user, password) = rest.split_once(' ').context("needs user and password")?;
+            let (user, password) = rest.split_once(' ').context("@cram-md5 needs a user and a password")?;
             Step::CramMd5 { user: user.to_owned(), password: password.to_owned() }
         }
         "@messages" => Step::Messages(rest.parse()?),
@@ -184,7 +191,7 @@ fn step(line: &str) -> Result<Step> {
         "@shed" => Step::Shed,
         "@refuse" => Step::Refuse(rest.to_owned()),
         "@drain" => Step::Drain,
-        _ => bail!("not a step"),
+        _ => bail!("unknown step"),
     })
 }
 
@@ -206,7 +213,7 @@ fn unescape(text: &str) -> Result<Vec<u8>> {
                 let digits = [rest.next(), rest.next()].map(Option::unwrap_or_default);
                 u8::from_str_radix(std::str::from_utf8(&digits)?, 16)?
             }
-            _ => bail!("a bad escape"),
+            _ => bail!("invalid escape sequence"),
         });
     }
     Ok(bytes)
@@ -241,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn says_which_line_is_wrong() {
+    fn a_parse_error_names_the_line() {
         let error = Transcript::parse("t", "C: x\n@what\n").unwrap_err();
         assert!(format!("{error:#}").starts_with("t:2: @what"), "{error:#}");
     }

@@ -1,4 +1,4 @@
-//! A web server over TLS that answers everything with one text.
+//! A minimal HTTPS server that sends the same response to every request.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,20 +10,20 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::certificates::Identity;
 
-/// A running server; it ends with the runtime.
+/// A running server; it stops with the runtime.
 #[derive(Clone, Debug)]
 pub struct Web {
-    /// Where it listens.
+    /// The address on which it listens.
     pub address: SocketAddr,
     answer: Arc<Mutex<String>>,
 }
 
 impl Web {
-    /// Starts one on loopback that answers `404`.
+    /// Starts a server on loopback that initially responds with `404`.
     ///
     /// # Errors
     ///
-    /// When no port can be had or the certificate cannot be used.
+    /// Fails if no port can be bound or the certificate is unusable.
     pub async fn start(identity: &Identity) -> Result<Self> {
         let acceptor = TlsAcceptor::from(identity.server_config(None)?);
         let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -44,7 +44,7 @@ impl Web {
                         }
                     }
                     let text = answer.lock().unwrap_or_else(PoisonError::into_inner).clone();
-                    // A client that has gone is not answered.
+                    // Write errors are ignored, because the client may have disconnected.
                     let _ = stream.write_all(text.as_bytes()).await;
                     let _ = stream.shutdown().await;
                 });
@@ -53,7 +53,7 @@ impl Web {
         Ok(web)
     }
 
-    /// Sets what is answered from now on.
+    /// Sets the response for all further requests.
     pub fn answer(&self, status: &str, text: &str) {
         let length = text.len();
         let whole = format!(

@@ -1,5 +1,5 @@
-//! When a node greets clients with `220`: only once it can store mail, and only within its budget of
-//! file descriptors.
+//! Tests that a node greets clients with `220` only once it can store mail, and only within its
+//! file descriptor budget.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 const RELAY: &str = "<source 0/0>\n always-allow-relaying yes\n</source>\n";
 const DISCARD: &str = "queue-partitions 2\n<domain *>\n type discard\n</domain>\n";
 
-/// Connects; gives the connection and the first line of the server.
+/// Connects, and returns the connection and the server's first line.
 async fn greeting(server: SocketAddr) -> Result<(TcpStream, String)> {
     let (mut stream, mut line) = (TcpStream::connect(server).await?, String::new());
     timeout(Duration::from_secs(30), BufReader::new(&mut stream).read_line(&mut line)).await??;
@@ -30,7 +30,7 @@ fn metric(page: &str, name: &str) -> Result<f64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn idle_clients_of_every_listener_do_not_stop_mail() -> Result<()> {
+async fn idle_clients_on_all_listeners_do_not_block_mail() -> Result<()> {
     let (directory, sink) = (TempDir::new()?, Sink::start(Behaviour::new(Tls::NotOffered)).await?);
     let config = format!(
         "{}smtp-listener 127.0.0.1:0\nhealth-listener 127.0.0.1:0\ntotal-max-smtp-in 1000\n{RELAY}\
@@ -39,7 +39,7 @@ async fn idle_clients_of_every_listener_do_not_stop_mail() -> Result<()> {
         sink.address.port()
     );
     std::fs::write(directory.path().join("config"), config)?;
-    // The threads of a node take some descriptors for each core.
+    // A node's threads use several descriptors per core.
     let limit = 160 + 8 * std::thread::available_parallelism()?.get();
     let before =
         ["sh", "-c", &format!("ulimit -n {limit} && exec \"$@\""), "sh"].map(str::to_owned);
@@ -76,7 +76,7 @@ async fn idle_clients_of_every_listener_do_not_stop_mail() -> Result<()> {
     }
     sink.wait_for(40).await;
     let open =
-        std::fs::read_dir(format!("/proc/{}/fd", node.pid().context("it has ended")?))?.count();
+        std::fs::read_dir(format!("/proc/{}/fd", node.pid().context("the node has exited")?))?.count();
     ensure!(open + 24 <= limit, "{open} of {limit} descriptors are open");
     drop((idle, operators, sender));
     node.stop().await
@@ -101,7 +101,7 @@ async fn first_session(server: SocketAddr) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restarted_member_greets_only_clients_that_it_serves() -> Result<()> {
+async fn a_restarted_member_greets_with_220_only_when_it_can_accept_mail() -> Result<()> {
     let directory = TempDir::new()?;
     let mut cluster =
         Cluster::found(Plan::new(3, directory.path(), format!("{RELAY}{DISCARD}"))).await?;
@@ -131,7 +131,7 @@ async fn a_restarted_member_greets_only_clients_that_it_serves() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn systemd_is_told_what_a_node_without_a_configuration_waits_for() -> Result<()> {
+async fn a_node_without_configuration_reports_its_status_to_systemd() -> Result<()> {
     let directory = TempDir::new()?;
     let at = |name: &str| directory.path().join(name).display().to_string();
     let own = format!(

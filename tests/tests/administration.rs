@@ -1,4 +1,4 @@
-//! A day with `mtactl`.
+//! Tests of everyday administration with `mtactl`.
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::node::{Node, eventually};
@@ -20,7 +20,7 @@ async fn node(directory: &TempDir, sink: &Sink) -> Result<Node> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_paused_queue_waits_is_listed_and_goes_on_when_resumed() -> Result<()> {
+async fn a_paused_queue_is_listed_and_delivers_after_resume() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let node = node(&directory, &sink).await?;
@@ -29,7 +29,7 @@ async fn a_paused_queue_waits_is_listed_and_goes_on_when_resumed() -> Result<()>
     node.give("user@b.example", "").await?;
     sink.wait_for(1).await;
 
-    // The delivered message leaves its queue when its outcome is recorded.
+    // The delivered message leaves its queue only once its result is committed.
     let queues = eventually("the other queue to be empty", async || {
         let queues = node.mtactl(&["show", "queues"]).await.ok()?;
         (!queues.contains("b.example")).then_some(queues)
@@ -53,7 +53,7 @@ async fn a_paused_queue_waits_is_listed_and_goes_on_when_resumed() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mail_that_waits_is_sent_by_another_virtual_mta_when_it_is_rerouted() -> Result<()> {
+async fn rerouted_mail_is_sent_by_the_new_virtual_mta() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let node = node(&directory, &sink).await?;
@@ -66,7 +66,7 @@ async fn mail_that_waits_is_sent_by_another_virtual_mta_when_it_is_rerouted() ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scripts_and_people_learn_what_waits_and_what_went() -> Result<()> {
+async fn queued_and_delivered_mail_is_reported_in_every_output_format() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let node = node(&directory, &sink).await?;
@@ -97,14 +97,14 @@ async fn scripts_and_people_learn_what_waits_and_what_went() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mail_of_a_paused_job_waits_for_an_operator_and_for_no_server() -> Result<()> {
+async fn why_attributes_waiting_mail_to_a_paused_job() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let node = node(&directory, &sink).await?;
     node.mtactl(&["pause", "job", "spring"]).await?;
     node.give("user@a.example", "x-job: spring\n").await?;
-    // A connection that has found nothing to send is open for a moment.
-    let why = eventually("the reason to be told", async || {
+    // A connection that found nothing to send stays open briefly, so poll.
+    let why = eventually("`why` to report the pause", async || {
         let why = node.mtactl(&["why", "a.example"]).await.ok()?;
         why.contains("wait for an operator").then_some(why)
     })
@@ -125,7 +125,7 @@ async fn deleted_mail_is_accounted_as_bounced_by_the_administrator() -> Result<(
         node.give(&format!("user{n}@a.example"), "").await?;
     }
     node.mtactl(&["delete", "--queue", "a.example"]).await?;
-    let bounced = eventually("rows of the deletion", async || {
+    let bounced = eventually("the bounce rows of the deleted mail", async || {
         let rows = rows::read(&node.directory, "acct").ok()?;
         let bounced: Vec<_> = rows.into_iter().filter(|row| row["type"] == "b").collect();
         (bounced.len() == 3).then_some(bounced)
@@ -138,7 +138,7 @@ async fn deleted_mail_is_accounted_as_bounced_by_the_administrator() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trace_shows_the_dialogue_of_the_next_connection() -> Result<()> {
+async fn trace_shows_the_smtp_transcript_of_the_next_connection() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let node = node(&directory, &sink).await?;
@@ -185,7 +185,7 @@ async fn a_rotated_accounting_file_begins_with_its_header() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_killed_after_the_final_dot_lists_what_it_does_not_know() -> Result<()> {
+async fn a_node_killed_after_the_final_dot_lists_the_delivery_as_unknown() -> Result<()> {
     let behaviour = Behaviour { silent_after_dot: 1, ..Behaviour::new(Tls::NotOffered) };
     let sink = Sink::start(behaviour).await?;
     let directory = TempDir::new()?;
@@ -194,7 +194,8 @@ async fn a_node_killed_after_the_final_dot_lists_what_it_does_not_know() -> Resu
     sink.wait_for(1).await;
     let nothing = first.mtactl(&["list", "--unknown"]).await?;
     ensure!(nothing.contains("0 recipient(s) shown."), "{nothing}");
-    // What is on its way goes on; after the restart it waits, so that it can be looked at.
+    // The pause does not affect the delivery in flight. After the restart, it keeps the message
+    // queued for inspection.
     first.mtactl(&["pause", "queue", "a.example"]).await?;
     first.kill().await?;
 
@@ -211,7 +212,7 @@ async fn a_node_killed_after_the_final_dot_lists_what_it_does_not_know() -> Resu
 
     again.mtactl(&["resume", "queue", "a.example"]).await?;
     sink.wait_for(2).await;
-    eventually("the attempt to be known", async || {
+    eventually("the in-doubt delivery to be resolved", async || {
         let unknown = again.mtactl(&["list", "--unknown"]).await.ok()?;
         unknown.contains("0 recipient(s) shown.").then_some(())
     })
@@ -225,7 +226,7 @@ async fn a_node_killed_after_the_final_dot_lists_what_it_does_not_know() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_alone_says_how_its_cluster_stands() -> Result<()> {
+async fn a_standalone_node_reports_its_cluster_status() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let node = node(&directory, &sink).await?;
@@ -234,12 +235,12 @@ async fn a_node_alone_says_how_its_cluster_stands() -> Result<()> {
         ensure!(status.contains(expected), "no {expected:?} in\n{status}");
     }
     let refused = node.mtactl(&["cluster", "drain", "n1"]).await;
-    ensure!(refused.is_err_and(|e| e.to_string().contains("cluster init")), "a node alone drained");
+    ensure!(refused.is_err_and(|e| e.to_string().contains("cluster init")), "`cluster drain` succeeded on a standalone node");
     node.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_not_there_is_said_so() -> Result<()> {
+async fn mtactl_explains_that_no_node_is_running() -> Result<()> {
     let directory = TempDir::new()?;
     let socket = directory.path().join("none.sock").display().to_string();
     let mtactl = convoy_tests::node::program("mtactl").display().to_string();

@@ -1,7 +1,7 @@
-//! Anything a client may send: the machine never panics, its memory stays bounded, and what it
-//! sends is made of whole lines.
+//! Property test of the SMTP server state machine with arbitrary client input: it never panics, its
+//! memory stays bounded, and its output consists of complete lines.
 
-#![expect(clippy::unwrap_used, reason = "what cannot be set up has failed the test")]
+#![expect(clippy::unwrap_used, reason = "a setup failure should fail the test")]
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +17,9 @@ use convoy_smtp::server::{
 };
 use proptest::prelude::*;
 
-/// Pieces that a client sends; each has one recipient at most.
+/// The maximum number of input pieces per session. Each piece has at most one recipient.
 const PIECES_MAX: usize = 60;
-/// Memory for one, more or less.
+/// The approximate memory used per recipient.
 const RECIPIENT_BYTES: usize = 100;
 
 struct Anybody;
@@ -61,7 +61,7 @@ fn check_output(bytes: &[u8]) {
     }
 }
 
-/// Feeds the pieces as a driver does; returns what was submitted.
+/// Feeds the pieces to the server as its I/O driver would, and returns the submitted messages.
 fn drive(server: &mut Server, pieces: &[Vec<u8>]) -> Vec<Incoming> {
     let mut now = monotonic();
     let (mut input, mut stored) = (Vec::new(), Vec::new());
@@ -76,7 +76,7 @@ fn drive(server: &mut Server, pieces: &[Vec<u8>]) -> Vec<Incoming> {
                         assert!(!line.contains(char::is_control));
                     }
                     Action::StartTls => {
-                        assert!(input.is_empty(), "bytes in clear would be read as encrypted");
+                        assert!(input.is_empty(), "leftover plaintext would be treated as encrypted input");
                         let (protocol, cipher) = ("TLSv1.3".to_owned(), "x".to_owned());
                         let (client_certificate, certificate_user) = (None, None);
                         let tls = Tls { protocol, cipher, client_certificate, certificate_user };
@@ -92,7 +92,7 @@ fn drive(server: &mut Server, pieces: &[Vec<u8>]) -> Vec<Incoming> {
                         stored.push(*incoming);
                         server.submitted(now, SubmitResult::Accepted(MessageId::generate()));
                     }
-                    Action::SubmitMerge(_) => panic!("nobody here may send merges"),
+                    Action::SubmitMerge(_) => panic!("mail merge is not enabled for this source"),
                     Action::Close => return stored,
                 }
             }
@@ -111,7 +111,7 @@ fn drive(server: &mut Server, pieces: &[Vec<u8>]) -> Vec<Incoming> {
                 other => panic!("{other:?} without input"),
             }
         }
-        assert!(input.len() < MIN_BUFFER_BYTES, "a driver's buffer would be full");
+        assert!(input.len() < MIN_BUFFER_BYTES, "the driver's input buffer would overflow");
     }
     stored
 }
@@ -162,7 +162,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn any_client_is_survived(
+    fn the_server_survives_arbitrary_input(
         relay in any::<bool>(),
         pieces in prop::collection::vec(piece(), 0..PIECES_MAX),
     ) {
@@ -170,7 +170,7 @@ proptest! {
             prop_assert!(!incoming.recipients.is_empty());
             let text = &incoming.body[HEADROOM_BYTES..];
             let sound = String::from_utf8_lossy(text).replace("\r\n", "");
-            prop_assert!(!sound.contains(['\r', '\n']), "a bare line end came through");
+            prop_assert!(!sound.contains(['\r', '\n']), "a bare CR or LF was accepted");
         }
     }
 }

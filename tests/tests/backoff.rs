@@ -1,5 +1,5 @@
-//! A server says once that it is too much: its queue goes slowly until its time is over, whatever
-//! happens to the node, and mail takes another way where one is named.
+//! Tests of back-off mode. After one matching reply, a queue stays throttled for the configured
+//! time, even across a crash, and its mail is rerouted if that is configured.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -23,7 +23,7 @@ const BASE: &str = "smtp-listener 127.0.0.1:0\n\
 
 const TOO_MANY: &str = "421 4.7.0 mx.example too many connections, come back later";
 
-/// A provider that refuses its first client, and takes a moment for each message after that.
+/// A mailbox provider that rejects the first connection, and then takes a moment for each message.
 #[derive(Default)]
 struct Provider {
     seen: Mutex<Seen>,
@@ -33,22 +33,22 @@ struct Provider {
 struct Seen {
     refused_at: Option<Instant>,
     open: usize,
-    /// When each connection was opened, and how many there were then.
+    /// For each connection, when it was opened and how many were open then.
     opened: Vec<(Instant, usize)>,
     arrived: Vec<Instant>,
 }
 
 impl Provider {
     fn look<T>(&self, look: impl FnOnce(&mut Seen) -> T) -> T {
-        look(&mut self.seen.lock().expect("no holder panics"))
+        look(&mut self.seen.lock().expect("the lock is not poisoned"))
     }
 
-    /// Waits until it has so much mail.
+    /// Waits until `count` messages have arrived.
     async fn arrive(&self, count: usize, node: &Node) -> Result<()> {
         let waiting = eventually("mail at the provider", async || {
             self.look(|seen| (seen.arrived.len() >= count).then_some(()))
         });
-        waiting.await.with_context(|| format!("the log says:\n{}", node.log()))
+        waiting.await.with_context(|| format!("the node's log:\n{}", node.log()))
     }
 }
 
@@ -68,7 +68,7 @@ impl Observer for Provider {
 
     fn arrived(&self, _: u32, _: &Received) -> (Duration, String) {
         self.look(|seen| seen.arrived.push(Instant::now()));
-        // Long enough for other connections to be worth it.
+        // Slow enough that the node opens further connections.
         (Duration::from_millis(50), "250 2.0.0 taken".to_owned())
     }
 
@@ -77,7 +77,7 @@ impl Observer for Provider {
     }
 }
 
-/// A provider with its server, and a node that sends to it.
+/// Starts a provider, its server, and a node that sends to it.
 async fn provider(directory: &Path, domain: &str) -> Result<(Arc<Provider>, Sink, Node)> {
     let provider = Arc::new(Provider::default());
     let observer: Arc<dyn Observer> = Arc::clone(&provider) as Arc<dyn Observer>;
@@ -104,11 +104,11 @@ async fn in_backoff(node: &Node) -> Result<Value> {
         let shown = node.json(&["show", "queues", "--mode=backoff"]).await.ok()?;
         shown["queue"].get(0).cloned()
     });
-    shown.await.with_context(|| format!("the log says:\n{}", node.log()))
+    shown.await.with_context(|| format!("the node's log:\n{}", node.log()))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_has_too_many_gets_few_until_the_time_is_over() -> Result<()> {
+async fn a_matching_reply_throttles_the_queue_until_backoff_expires() -> Result<()> {
     const MAIL: usize = 100;
     const RATE: usize = 5;
     let slow_for = Duration::from_secs(6);
@@ -119,18 +119,18 @@ async fn a_server_that_has_too_many_gets_few_until_the_time_is_over() -> Result<
     );
     let (provider, sink, node) = provider(directory.path(), &domain).await?;
     send(&node, MAIL).await?;
-    // One more is the mail to the operator that it began, and one that it ended.
+    // The two extra messages notify the operator of the start and the end of back-off.
     provider.arrive(MAIL + 2, &node).await?;
 
     let seen = provider.look(|seen| seen.clone());
-    let refused_at = seen.refused_at.context("nobody was refused")?;
+    let refused_at = seen.refused_at.context("no connection was rejected")?;
     let in_time = |at: &Instant| *at < refused_at + slow_for;
     let slow: Vec<_> = seen.opened.iter().filter(|(at, _)| in_time(at)).collect();
     ensure!(!slow.is_empty() && slow.iter().all(|(_, open)| *open == 1), "{slow:?}");
     let arrived = seen.arrived.iter().filter(|at| in_time(at)).count();
     ensure!((2..=RATE * 6 + 1).contains(&arrived), "{arrived} in {slow_for:?}");
     let most = seen.opened.iter().map(|(_, open)| *open).max();
-    ensure!(most > Some(1) && most <= Some(4), "then as many as are allowed: {most:?}");
+    ensure!(most > Some(1) && most <= Some(4), "after back-off, 2 to 4 concurrent connections are expected: {most:?}");
 
     let log = node.log();
     let entered = log.lines().find(|line| line.contains("x.example/{default}: backoff mode until"));
@@ -142,7 +142,7 @@ async fn a_server_that_has_too_many_gets_few_until_the_time_is_over() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_was_killed_remembers_the_mode_and_its_reason() -> Result<()> {
+async fn backoff_mode_and_its_reason_survive_a_kill() -> Result<()> {
     let directory = TempDir::new()?;
     let domain = " backoff-retry-after 1h\n backoff-max-smtp-out 1\n backoff-max-msg-rate 1/h\n \
                   backoff-to-normal-after 1h\n";
@@ -160,8 +160,8 @@ async fn a_node_that_was_killed_remembers_the_mode_and_its_reason() -> Result<()
         assert_eq!(after[field], before[field], "{field}");
     }
     provider.arrive(1, &node).await?;
-    ensure!(provider.look(|seen| seen.arrived.len()) == 1, "the rate is one in an hour");
-    // An operator knows better.
+    ensure!(provider.look(|seen| seen.arrived.len()) == 1, "the back-off rate allows only one message per hour");
+    // An operator can override the mode.
     node.mtactl(&["set", "queue", "x.example/*", "--mode=normal"]).await?;
     provider.arrive(20, &node).await?;
     drop(sink);
@@ -169,7 +169,7 @@ async fn a_node_that_was_killed_remembers_the_mode_and_its_reason() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_queue_that_waits_is_tried_when_an_operator_sets_it_to_normal() -> Result<()> {
+async fn setting_normal_mode_retries_a_waiting_queue() -> Result<()> {
     let directory = TempDir::new()?;
     let (provider, sink, node) = provider(directory.path(), " backoff-retry-after 1h\n").await?;
     send(&node, 3).await?;
@@ -181,7 +181,7 @@ async fn a_queue_that_waits_is_tried_when_an_operator_sets_it_to_normal() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mail_of_a_queue_that_backs_off_takes_the_way_that_is_named_for_it() -> Result<()> {
+async fn a_queue_in_backoff_reroutes_mail_to_the_configured_virtual_mta() -> Result<()> {
     let directory = TempDir::new()?;
     let domain = " backoff-retry-after 1h\n backoff-reroute-to-virtual-mta spare\n";
     let (provider, sink, node) = provider(directory.path(), domain).await?;

@@ -1,4 +1,4 @@
-//! `mtactl backup` and `restore`, and `config show` as a file that can be pushed again.
+//! Tests of `mtactl backup` and `restore`, and of pushing the output of `config show` again.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -19,7 +19,7 @@ const MTAS: &str = "<source 0/0>\n always-allow-relaying yes\n default-virtual-m
                     <domain *>\n max-cold-virtual-mta-msg 3/d,9/d\n</domain>\n\
                     </virtual-mta>\n<virtual-mta cold>\n</virtual-mta>\n";
 
-/// Writes a configuration of several files; gives the path of the main one.
+/// Writes a configuration that consists of several files, and returns the path of the main one.
 fn configuration(directory: &Path, more: &str) -> Result<String> {
     let files = [
         ("cluster.conf", MAIN),
@@ -42,7 +42,7 @@ fn failure(result: Result<String>) -> Result<String> {
     }
 }
 
-/// What a node shows of the state that a backup covers.
+/// A node's view of the state that a backup covers.
 async fn state(cluster: &Cluster, node: u8) -> Result<Vec<Value>> {
     let mut shown = Vec::new();
     for command in
@@ -81,7 +81,7 @@ async fn a_backup_is_restored_into_a_new_cluster() -> Result<()> {
     ensure!(std::fs::metadata(&file)?.permissions().mode() & 0o777 == 0o600);
     let before = state(&old, 1).await?;
 
-    // Without a majority, only --local makes a backup.
+    // Without a quorum, a backup is possible only with --local.
     old.kill(0).await?;
     let other = format!("{file}.local");
     let refused = failure(old.mtactl(1, &["backup", &other]).await)?;

@@ -1,4 +1,4 @@
-//! The bench works: with little mail, and without a look at how fast anything is.
+//! Smoke tests of the benchmark, with little mail and no performance assertions.
 
 use std::process::Command;
 
@@ -6,20 +6,20 @@ use anyhow::{Result, ensure};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// The figures of the first system in the first comparison.
+/// Runs the benchmark and returns the metrics of the first system in the first scenario.
 fn figures(options: &str) -> Result<Value> {
     let directory = TempDir::new()?;
     let mut bench = Command::new(env!("CARGO_BIN_EXE_bench"));
     bench.args(["--json", "--repeat", "1", "--directory"]).arg(directory.path().join("bench"));
     let output = bench.args(options.split(' ')).current_dir(&directory).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    ensure!(directory.path().join("bench-report.html").exists(), "there are no plots");
+    ensure!(directory.path().join("bench-report.html").exists(), "the HTML report was not written");
     let mut report: Value = serde_json::from_slice(&output.stdout)?;
     Ok(report["scenarios"][0]["systems"][0]["figures"].take())
 }
 
 #[test]
-fn the_target_is_as_slow_and_unwilling_as_it_is_told_to_be() -> Result<()> {
+fn the_target_applies_the_configured_delays_and_deferrals() -> Result<()> {
     let target = "--implicit --reply-delay 5 --greeting-delay 300 --defer 30";
     let figures = figures(&format!("--only flow --system straight --messages 200 {target}"))?;
     for (figure, least) in [("put_off", 1.0), ("accept_ms_p50", 5.0), ("accept_ms_p99", 300.0)] {
@@ -29,7 +29,7 @@ fn the_target_is_as_slow_and_unwilling_as_it_is_told_to_be() -> Result<()> {
 }
 
 #[test]
-fn no_answer_comes_sooner_than_a_slow_disk_allows() -> Result<()> {
+fn accept_latency_includes_the_fsync_delay() -> Result<()> {
     for system in ["convoy", "postfix"] {
         let options = format!("--only flow --system {system} --messages 40 --sync-delay 40");
         let figures = figures(&options)?;
@@ -39,12 +39,12 @@ fn no_answer_comes_sooner_than_a_slow_disk_allows() -> Result<()> {
 }
 
 #[test]
-fn mail_that_is_put_off_comes_out_within_the_run() -> Result<()> {
+fn deferred_mail_is_delivered_within_the_run() -> Result<()> {
     figures("--only deferrals --system convoy --messages 100").map(drop)
 }
 
 #[test]
-fn a_backlog_comes_out_once_after_a_restart() -> Result<()> {
+fn a_backlog_is_delivered_exactly_once_after_a_restart() -> Result<()> {
     let figures = figures("--only backlog --messages 100")?;
     ensure!(figures["queued"]["median"] == 1000.0, "{figures}");
     ensure!(figures["last_tenth_percent"]["median"].as_f64() > Some(0.0), "{figures}");

@@ -1,5 +1,5 @@
-//! A short selection of `make chaos`: what a cluster of three real nodes keeps through a kill, a
-//! partition, a drain and the loss of a disk, with mail flowing all the time.
+//! A short subset of `make chaos`: three real nodes under continuous load must maintain the
+//! invariants through a kill, a network partition, a drain and the loss of a disk.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use anyhow::{Result, anyhow, ensure};
 use convoy_tests::chaos::{Needs, Options, Outcome, Scenario, Step, Who, run};
 use tokio::sync::Mutex;
 
-/// One cluster at a time, whatever the number of test threads.
+/// Ensures that only one cluster runs at a time, regardless of the number of test threads.
 static TURN: Mutex<()> = Mutex::const_new(());
 
-/// So that it holds on slow machines too.
+/// A low rate, so that the tests also pass on slow machines.
 const OPTIONS: Options = Options { seed: 1, rate: 10.0, idle: Duration::ZERO };
 
 const DISRUPTED: Scenario = Scenario::new(
@@ -33,7 +33,7 @@ const DISRUPTED: Scenario = Scenario::new(
 
 const PARTED: Scenario = Scenario::new(
     "test-parted",
-    "a leader is cut off from the two others",
+    "a leader is partitioned from the other two nodes",
     &[Step::Wait(2_000), Step::Isolate(Who::Leader), Step::Wait(4_000), Step::Heal, Step::Healthy],
 )
 .needs(Needs::Namespaces);
@@ -43,7 +43,7 @@ fn check(outcome: &Outcome) -> Result<()> {
     let judgement = outcome.judgement.as_ref().map_err(|why| anyhow!("{name}: {why}"))?;
     let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();
     ensure!(broken.is_empty(), "{name}: {}\n{:?}", broken.join("\n"), judgement.figures);
-    ensure!(judgement.figures.accepted > 20, "{name}: hardly any mail: {:?}", judgement.figures);
+    ensure!(judgement.figures.accepted > 20, "{name}: too little mail was accepted: {:?}", judgement.figures);
     Ok(())
 }
 

@@ -1,5 +1,5 @@
-//! Three nodes administered from any of them: figures of all, who is missing, what a node that died
-//! at the final dot left unknown, and an audit over all replicas.
+//! Tests of administering a three-node cluster from any node: cluster-wide statistics, missing
+//! nodes, deliveries left in doubt by a crash after the final dot, and an audit of all replicas.
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::cluster::{Cluster, Plan};
@@ -19,9 +19,9 @@ async fn three(directory: &TempDir, sink: &Sink) -> Result<Cluster> {
     Cluster::found(Plan::new(3, directory.path(), shared)).await
 }
 
-/// Waits until an audit asked of `by` adds up on three equal replicas; gives it.
+/// Waits until an audit run on node `by` succeeds with three equal replicas, and returns it.
 async fn audited(cluster: &Cluster, by: u8) -> Result<Value> {
-    eventually("an audit that adds up", async || {
+    eventually("a successful audit", async || {
         let audit = cluster.json(by, &["audit"]).await.ok()?;
         let partitions = audit["partition"].as_array()?;
         let equal = |p: &Value| p["equalReplicas"].as_array().is_some_and(|nodes| nodes.len() == 2);
@@ -31,7 +31,7 @@ async fn audited(cluster: &Cluster, by: u8) -> Result<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_node_answers_for_all_and_says_what_a_dead_one_left_unknown() -> Result<()> {
+async fn any_node_reports_cluster_wide_state_and_in_doubt_deliveries() -> Result<()> {
     let behaviour = Behaviour { silent_after_dot: 1, ..Behaviour::new(Tls::NotOffered) };
     let sink = Sink::start(behaviour).await?;
     let directory = TempDir::new()?;
@@ -45,9 +45,9 @@ async fn any_node_answers_for_all_and_says_what_a_dead_one_left_unknown() -> Res
     for by in 0..3 {
         cluster.give(by, &format!("user{by}@b.example")).await?;
     }
-    // Whoever is asked, the answer is about all.
+    // Every node reports on the whole cluster.
     for by in 0..3 {
-        // A message is answered when it is committed, and counted a moment later.
+        // A message is acknowledged when it is committed, but counted slightly later.
         let status = eventually("all recipients to be counted", async || {
             let status = cluster.json(by, &["status"]).await.ok()?;
             (status["status"]["queue"]["smtp"]["rcp"] == 4).then_some(status)
@@ -67,7 +67,7 @@ async fn any_node_answers_for_all_and_says_what_a_dead_one_left_unknown() -> Res
     let dead = cluster.by_id(&format!("n{sender}")).context("no such node")?;
     let asked = (0..3).find(|by| *by != dead).context("no other node")?;
     cluster.kill(dead).await?;
-    let unknown = eventually("the new leader to say what is unknown", async || {
+    let unknown = eventually("the new leader to list the in-doubt delivery", async || {
         let unknown = cluster.json(asked, &["list", "--unknown"]).await.ok()?;
         (unknown["shown"] == 1).then_some(unknown)
     })
@@ -83,13 +83,13 @@ async fn any_node_answers_for_all_and_says_what_a_dead_one_left_unknown() -> Res
     ensure!(story.contains("it may have been delivered"), "{story}");
     ensure!(story.contains(&format!("missing: n{sender}: ")), "{story}");
     let audit = cluster.mtactl(asked, &["audit"]).await;
-    ensure!(audit.is_err(), "an audit without a node passed: {audit:?}");
+    ensure!(audit.is_err(), "the audit passed although a node is missing: {audit:?}");
 
     cluster.restart(dead).await?;
     cluster.wait_healthy().await?;
     cluster.mtactl(dead, &["resume", "queue", "*/*"]).await?;
     sink.wait_for(5).await;
-    eventually("all to be delivered", async || {
+    eventually("all mail to be delivered", async || {
         let status = cluster.json(asked, &["status"]).await.ok()?;
         (status["status"]["queue"]["smtp"]["rcp"] == 0).then_some(())
     })
@@ -101,7 +101,7 @@ async fn any_node_answers_for_all_and_says_what_a_dead_one_left_unknown() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_are_drained_moved_and_removed_by_any_node() -> Result<()> {
+async fn drain_transfer_and_remove_work_from_any_node() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let cluster = three(&directory, &sink).await?;
@@ -111,7 +111,7 @@ async fn members_are_drained_moved_and_removed_by_any_node() -> Result<()> {
     let standing = status.members.iter().find(|m| m.id == "n2").context("no n2")?;
     assert_eq!(standing.standing, "draining");
     cluster.mtactl(2, &["cluster", "undrain", "n2"]).await?;
-    // The same after a drain that only the node itself was told of.
+    // `cluster undrain` also reverts a local `drain` on the node itself.
     let drained = cluster.by_id("n2").context("no n2")?;
     cluster.mtactl(drained, &["drain"]).await?;
     cluster.mtactl(2, &["cluster", "undrain", "n2"]).await?;
@@ -121,8 +121,8 @@ async fn members_are_drained_moved_and_removed_by_any_node() -> Result<()> {
     })
     .await?;
 
-    // By way of a node that need not be the leader.
-    let from = eventually("somebody to lead p0", async || {
+    // The transfer is requested through a node that need not be the leader.
+    let from = eventually("p0 to have a leader", async || {
         cluster.status().await.ok()?.leader("p0").map(str::to_owned)
     })
     .await?;
@@ -135,12 +135,12 @@ async fn members_are_drained_moved_and_removed_by_any_node() -> Result<()> {
     .await?;
 
     let refused = cluster.mtactl(0, &["cluster", "remove", "n3"]).await;
-    let said = refused.err().context("a removal that leaves two nodes passed")?.to_string();
+    let said = refused.err().context("a removal that leaves two nodes succeeded without --yes")?.to_string();
     ensure!(said.contains("2 node(s) are left") && said.contains("--yes"), "{said}");
 
     cluster.mtactl(0, &["cluster", "remove", "n3", "--yes"]).await?;
     let removed = cluster.by_id("n3").context("no n3")?;
-    eventually("the removed node to say what became of it", async || {
+    eventually("the removed node to report its removal", async || {
         let said = cluster.mtactl(removed, &["cluster", "status"]).await.ok()?;
         said.contains("n3 was removed from the cluster").then_some(())
     })

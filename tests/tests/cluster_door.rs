@@ -1,5 +1,5 @@
-//! The door of a cluster: making one, joining it, administering it from elsewhere, and what the
-//! listener says to strangers, judged by OpenSSL.
+//! Tests of access to a cluster: bootstrap, joining, remote administration, and how the cluster
+//! listener treats unauthenticated clients, as seen by OpenSSL.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use convoy_tests::node::{Node, base_config, eventually, program};
 use convoy_tests::programs::{free_port, try_run};
 use tempfile::TempDir;
 
-/// A node that may become the first of a cluster, and where it listens for others.
+/// Starts a node that can bootstrap a cluster, and returns it with its cluster listener address.
 async fn first(directory: &TempDir) -> Result<(Node, SocketAddr)> {
     let address = SocketAddr::from(([127, 0, 0, 1], free_port()?));
     let config =
@@ -27,7 +27,7 @@ async fn token(node: &Node) -> Result<String> {
     field(&node.mtactl(&["--json", "cluster", "token"]).await?, "token")
 }
 
-/// Credentials for mtactl, in a file.
+/// Issues an operator certificate for `mtactl` and returns the path of its file.
 async fn credentials(node: &Node, name: &str, role: &str) -> Result<PathBuf> {
     let pem = node.mtactl(&["cluster", "operator", name, "--role", role]).await?;
     let path = node.directory.join(format!("{name}.pem"));
@@ -42,13 +42,13 @@ async fn remote(address: SocketAddr, pem: &Path, what: &[&str]) -> Result<(bool,
     try_run(&program("mtactl").display().to_string(), &arguments).await
 }
 
-/// Runs `mtad --join` in a directory to its early end, which is expected.
+/// Runs `mtad --join` in a directory, expects it to fail, and returns its output.
 async fn fails_to_join(directory: &Path, through: SocketAddr, token: &str) -> Result<String> {
     let (through, config) = (through.to_string(), directory.join("config"));
     let config = config.display().to_string();
     let arguments = ["--config", &config, "--join", &through, "--token", token];
     let (success, text) = try_run(&program("mtad").display().to_string(), &arguments).await?;
-    ensure!(!success, "it joined: {text}");
+    ensure!(!success, "the node joined: {text}");
     Ok(text)
 }
 
@@ -61,14 +61,14 @@ fn configure(directory: &Path, more: &str) -> Result<()> {
     Ok(std::fs::write(directory.join("config"), text)?)
 }
 
-/// `HOST:PORT` of a node, as it told the others.
+/// The `HOST:PORT` that a node advertises to the others.
 fn card_address(directory: &Path) -> Result<String> {
     let card = std::fs::read_to_string(directory.join("spool/cluster/identity.json"))?;
     field(&card.replace("\": \"", "\":\""), "address")
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_joins_with_a_token_that_is_good_once() -> Result<()> {
+async fn a_node_joins_with_a_single_use_token() -> Result<()> {
     let (one, two, three) = (TempDir::new()?, TempDir::new()?, TempDir::new()?);
     let (first, address) = first(&one).await?;
     let early = first.mtactl(&["cluster", "token"]).await.unwrap_err().to_string();
@@ -79,7 +79,7 @@ async fn a_node_joins_with_a_token_that_is_good_once() -> Result<()> {
     ensure!(again.contains("belongs to cluster"), "{again}");
 
     let token = token(&first).await?;
-    // The number of partitions is the cluster's, whatever the file says.
+    // The cluster's number of partitions overrides the one in the joining node's file.
     configure(two.path(), "queue-partitions 5\n")?;
     let join = ["--join", &address.to_string(), "--token", &token];
     let second = Node::restart_with(two.path(), &join).await?;
@@ -94,8 +94,8 @@ async fn a_node_joins_with_a_token_that_is_good_once() -> Result<()> {
     let cut = fails_to_join(three.path(), address, &token[..40]).await?;
     ensure!(cut.contains("damaged"), "{cut}");
 
-    // Any member lets others in.
-    let next = eventually("the second node to know the cluster", async || {
+    // Any member can admit new nodes.
+    let next = eventually("the second node to issue a token", async || {
         second.mtactl(&["cluster", "token"]).await.ok()
     })
     .await?;
@@ -104,23 +104,23 @@ async fn a_node_joins_with_a_token_that_is_good_once() -> Result<()> {
     let third = Node::restart_with(three.path(), &join_again).await?;
     logged(&third, "as n3").await?;
 
-    // A member just starts, whatever became of its token.
+    // An existing member starts normally, even if its token is no longer valid.
     second.stop().await?;
     let second = Node::restart_with(two.path(), &join).await?;
-    // A quorum of the groups may be on any two of them.
+    // Any two of the nodes may form a group's quorum.
     third.stop().await?;
     second.stop().await?;
     first.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_lost_its_queue_does_not_start_under_its_number() -> Result<()> {
+async fn a_member_that_lost_its_store_refuses_to_start_with_its_old_id() -> Result<()> {
     let directory = TempDir::new()?;
     let (node, _) = first(&directory).await?;
     node.mtactl(&["cluster", "init"]).await?;
     node.stop().await?;
     std::fs::remove_dir_all(directory.path().join("spool/store"))?;
-    let refused = Node::restart(directory.path()).await.err().context("it started")?;
+    let refused = Node::restart(directory.path()).await.err().context("the node started")?;
     let refused = format!("{refused:#}");
     ensure!(
         refused.contains("n1 of cluster") && refused.contains("has lost its queue"),
@@ -130,7 +130,7 @@ async fn a_member_that_lost_its_queue_does_not_start_under_its_number() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_listener_follows_the_configuration() -> Result<()> {
+async fn the_cluster_listener_moves_on_reload() -> Result<()> {
     let directory = TempDir::new()?;
     let (node, old) = first(&directory).await?;
     node.mtactl(&["cluster", "init"]).await?;
@@ -150,7 +150,7 @@ async fn the_listener_follows_the_configuration() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_spool_that_is_in_use_does_not_join() -> Result<()> {
+async fn a_node_with_an_existing_spool_cannot_join() -> Result<()> {
     let (one, two) = (TempDir::new()?, TempDir::new()?);
     let (first, address) = first(&one).await?;
     first.mtactl(&["cluster", "init"]).await?;
@@ -163,7 +163,7 @@ async fn a_spool_that_is_in_use_does_not_join() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn operators_elsewhere_may_what_their_role_allows() -> Result<()> {
+async fn remote_operators_are_limited_by_their_role() -> Result<()> {
     let directory = TempDir::new()?;
     let (node, address) = first(&directory).await?;
     node.mtactl(&["cluster", "init"]).await?;
@@ -192,7 +192,7 @@ async fn operators_elsewhere_may_what_their_role_allows() -> Result<()> {
     std::fs::write(&gone, node.mtactl(&short).await?)?;
     let refused = eventually("credentials to expire", async || {
         let (done, text) = remote(address, &gone, &["status"]).await.ok()?;
-        // A connection that stands at that moment is cut; only the next one is refused.
+        // A connection that is open at expiry is closed; only the next one is rejected.
         (!done && !text.contains("the connection to mtad broke")).then_some(text)
     })
     .await?;
@@ -201,12 +201,12 @@ async fn operators_elsewhere_may_what_their_role_allows() -> Result<()> {
     node.stop().await
 }
 
-/// The log is written by a thread of its own, a moment later.
+/// Waits for a log line, which a separate thread writes slightly later.
 async fn logged(node: &Node, text: &str) -> Result<()> {
     eventually(text, async || node.log().contains(text).then_some(())).await
 }
 
-/// What `openssl s_client` says about the listener.
+/// Runs `openssl s_client` against the listener and returns its output.
 async fn openssl(address: SocketAddr, more: &[&str]) -> Result<String> {
     let address = address.to_string();
     let mut arguments =
@@ -216,7 +216,7 @@ async fn openssl(address: SocketAddr, more: &[&str]) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn openssl_sees_mutual_tls_1_3_and_nothing_else() -> Result<()> {
+async fn the_cluster_listener_accepts_only_mutual_tls_1_3() -> Result<()> {
     let directory = TempDir::new()?;
     let (node, address) = first(&directory).await?;
     node.mtactl(&["cluster", "init"]).await?;
@@ -230,7 +230,8 @@ async fn openssl_sees_mutual_tls_1_3_and_nothing_else() -> Result<()> {
     ensure!(good.contains("TLSv1.3"), "{good}");
     ensure!(!good.contains("alert"), "{good}");
 
-    // The refusal comes when the client is through with the handshake: it has to wait for it.
+    // In TLS 1.3 the rejection arrives after the client has finished its handshake, so the client
+    // must wait for it.
     let stranger = openssl(address, &[&trust[..], &["-ign_eof"]].concat()).await?;
     ensure!(stranger.contains("certificate required"), "{stranger}");
     let old = openssl(address, &[&known[..], &["-tls1_2"]].concat()).await?;

@@ -1,4 +1,4 @@
-//! `mtad --check-config` and reload, as an operator meets them.
+//! Tests of `mtad --check-config` and of reload, from the operator's point of view.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ async fn check_config(directory: &Path, text: &str) -> Result<(bool, String)> {
 }
 
 #[tokio::test]
-async fn every_error_is_shown_with_its_position_and_the_nearest_name() -> Result<()> {
+async fn every_error_is_shown_with_its_position_and_a_suggestion() -> Result<()> {
     let directory = TempDir::new()?;
     let text = "host-name a.example\n\
                 smtp-listner 127.0.0.1:25\n\
@@ -37,7 +37,7 @@ async fn every_error_is_shown_with_its_position_and_the_nearest_name() -> Result
 }
 
 #[tokio::test]
-async fn what_has_no_effect_is_named_with_the_reason() -> Result<()> {
+async fn directives_without_effect_are_reported_with_the_reason() -> Result<()> {
     let directory = TempDir::new()?;
     let text = format!(
         "{}smtp-listener 127.0.0.1:0\nthread-reuse no\n<domain *>\n dk-sign yes\n</domain>\n",
@@ -58,11 +58,11 @@ async fn a_failed_reload_keeps_the_old_configuration_and_a_good_one_takes_effect
     let node = Node::start(directory.path(), good).await?;
     let settings = ["show", "settings", "x.example"];
     let setting = |text: &str| {
-        // The virtual MTA's own limit comes first, the queue's after it.
+        // The output lists the virtual MTA's limit first and the queue's limit last.
         let line = text.lines().rfind(|line| line.trim_start().starts_with("max-smtp-out "));
         line.unwrap_or_default().trim().to_owned()
     };
-    ensure!(setting(&node.mtactl(&settings).await?).contains('7'), "not in force at start");
+    ensure!(setting(&node.mtactl(&settings).await?).contains('7'), "the initial configuration is not in effect");
 
     let config = directory.path().join("config");
     let before = std::fs::read_to_string(&config)?;
@@ -70,11 +70,11 @@ async fn a_failed_reload_keeps_the_old_configuration_and_a_good_one_takes_effect
     let refused = node.mtactl(&["reload"]).await;
     let said = format!("{refused:?}");
     ensure!(refused.is_err() && said.contains("config:"), "{said}");
-    ensure!(setting(&node.mtactl(&settings).await?).contains('7'), "the old one is gone");
+    ensure!(setting(&node.mtactl(&settings).await?).contains('7'), "the failed reload replaced the old configuration");
 
     std::fs::write(&config, before.replace("max-smtp-out 7", "max-smtp-out 9"))?;
     node.mtactl(&["reload"]).await?;
-    ensure!(setting(&node.mtactl(&settings).await?).contains('9'), "the new one is not in force");
+    ensure!(setting(&node.mtactl(&settings).await?).contains('9'), "the new configuration is not in effect");
 
     let elsewhere = before.replace("/spool\n", "/spool-of-tomorrow\n");
     ensure!(elsewhere != before, "{before}");
@@ -86,10 +86,10 @@ async fn a_failed_reload_keeps_the_old_configuration_and_a_good_one_takes_effect
 }
 
 #[tokio::test]
-async fn a_reader_that_goes_away_is_no_failure() -> Result<()> {
+async fn a_closed_output_pipe_is_not_an_error() -> Result<()> {
     let mtad = program("mtad").display().to_string();
     let script = format!("({mtad} --manual conf | head -1 > /dev/null) 2>&1");
     let (_, said) = try_run("sh", &["-c", &script]).await?;
-    ensure!(said.trim().is_empty(), "it said:\n{said}");
+    ensure!(said.trim().is_empty(), "unexpected output:\n{said}");
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! `kill -9` under load: what was answered `250` is delivered, bounced or still queued, and every
-//! outcome has one accounting row.
+//! Crash test with `kill -9` under load: every message accepted with `250` is delivered, bounced or
+//! still queued, and every result has exactly one accounting row.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -19,10 +19,10 @@ const SENDERS: usize = 4;
 /// Messages that must be accepted between two kills.
 const PER_ROUND: usize = 60;
 
-/// Recipients whose message was answered `250`.
+/// The recipients whose message was accepted with `250`.
 type Accepted = Arc<Mutex<BTreeSet<String>>>;
 
-/// Sends one message after another until told to stop; an unanswered message is not counted.
+/// Sends one message after another until `stop` is set. Messages without a reply are not counted.
 async fn load(
     address: SocketAddr,
     accepted: Accepted,
@@ -44,7 +44,7 @@ async fn load(
             let text = format!("Subject: {n}\nMessage-Id: <{n}@client.example>\n\nnumber {n}\n");
             match session.message("", &[&to], &text).await {
                 Ok(reply) if reply.code == 250 => {
-                    accepted.lock().expect("no holder panics").insert(to);
+                    accepted.lock().expect("the lock is not poisoned").insert(to);
                 }
                 _ => break,
             }
@@ -53,7 +53,7 @@ async fn load(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn killed_in_a_loop_nothing_accepted_is_lost_and_no_row_repeats() -> Result<()> {
+async fn repeated_kills_lose_no_accepted_mail_and_duplicate_no_rows() -> Result<()> {
     let behaviour = Behaviour::new(Tls::NotOffered).answering("reject", "550 5.1.1 no such user");
     let sink = Sink::start(behaviour).await?;
     let directory = TempDir::new()?;
@@ -69,7 +69,7 @@ async fn killed_in_a_loop_nothing_accepted_is_lost_and_no_row_repeats() -> Resul
     let mut node = Node::start(directory.path(), &config).await?;
     for _ in 0..ROUNDS {
         let stop = Arc::new(AtomicBool::new(false));
-        let before = accepted.lock().expect("no holder panics").len();
+        let before = accepted.lock().expect("the lock is not poisoned").len();
         let senders: Vec<_> = (0..SENDERS)
             .map(|_| {
                 let (address, next) = (node.listeners[0], Arc::clone(&next));
@@ -77,7 +77,7 @@ async fn killed_in_a_loop_nothing_accepted_is_lost_and_no_row_repeats() -> Resul
             })
             .collect();
         eventually("accepted messages", async || {
-            let now = accepted.lock().expect("no holder panics").len();
+            let now = accepted.lock().expect("the lock is not poisoned").len();
             (now >= before + PER_ROUND).then_some(())
         })
         .await?;
@@ -88,13 +88,13 @@ async fn killed_in_a_loop_nothing_accepted_is_lost_and_no_row_repeats() -> Resul
         }
         node = Node::restart(directory.path()).await?;
     }
-    let accepted = accepted.lock().expect("no holder panics").clone();
+    let accepted = accepted.lock().expect("the lock is not poisoned").clone();
     check(&node, &accepted).await?;
     compare_with_sink(&sink, &accepted)?;
     node.stop().await
 }
 
-/// Every accepted recipient gets exactly one row, `b` for those that the server refuses.
+/// Checks that every accepted recipient has exactly one row, of type `b` if the server rejects it.
 async fn check(node: &Node, accepted: &BTreeSet<String>) -> Result<()> {
     let rows = eventually("a row for every accepted message", async || {
         let mut count: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -111,8 +111,8 @@ async fn check(node: &Node, accepted: &BTreeSet<String>) -> Result<()> {
     Ok(())
 }
 
-/// The receiving server has every message; one twice only when a crash came between its answer
-/// and the record of it, which is at most once per connection and kill.
+/// Checks that the sink received every message. Duplicates may come only from a crash between the
+/// sink's reply and the commit of the result, so there is at most one per connection and kill.
 fn compare_with_sink(sink: &Sink, accepted: &BTreeSet<String>) -> Result<()> {
     let mut count: BTreeMap<String, u32> = BTreeMap::new();
     for message in sink.messages() {
@@ -122,10 +122,10 @@ fn compare_with_sink(sink: &Sink, accepted: &BTreeSet<String>) -> Result<()> {
         }
     }
     for to in accepted.iter().filter(|to| !to.starts_with("reject")) {
-        ensure!(count.contains_key(to), "{to} was accepted and never came");
+        ensure!(count.contains_key(to), "{to} was accepted but never delivered");
     }
     let repeated: u32 = count.values().map(|n| n - 1).sum();
     let bound = ROUNDS * 20;
-    ensure!(repeated <= bound, "{repeated} messages came twice, more than {bound}");
+    ensure!(repeated <= bound, "{repeated} duplicate deliveries, more than {bound}");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Damage to identity and accounting files: what a node reports, and what a cluster repairs.
+//! Tests of damaged identity and accounting files: what a node reports, and what a cluster repairs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -38,7 +38,7 @@ impl Fault {
     }
 }
 
-/// Does the status list this file of this node in this state?
+/// Whether the status lists this file of this node with this repair state.
 fn lists(status: &Value, node: &str, path: &Path, repair: &str) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     status["damage"].as_array().into_iter().flatten().any(|entry| {
@@ -89,7 +89,7 @@ async fn a_cluster_repairs_identity_and_accounting_files() -> Result<()> {
         let ledger = home.join(format!("spool/accounting/ledger.{}", round % 2));
         let paths = [newest_file(&home)?, ledger, home.join("spool/cluster").join(identity)];
         paths.iter().try_for_each(|path| fault.apply(path))?;
-        // The node has a row to append before the repair.
+        // Give the node a row to append before it repairs the file.
         cluster.give(0, &format!("r{round}@example.com")).await?;
         same_files(&cluster, round + 2).await?;
         cluster.restart(1).await?;
@@ -100,7 +100,7 @@ async fn a_cluster_repairs_identity_and_accounting_files() -> Result<()> {
     }
     same_files(&cluster, 5).await?;
 
-    // The scrub finds what happens to an idle node.
+    // The background scrub detects damage on an idle node.
     let idle = newest_file(&cluster.member(2).directory)?;
     Fault::Deletion.apply(&idle)?;
     wait_listed(&cluster, 2, &idle, "repaired").await?;
@@ -113,7 +113,7 @@ async fn a_cluster_repairs_identity_and_accounting_files() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_node_names_what_is_lost_and_goes_on() -> Result<()> {
+async fn a_single_node_reports_lost_files_and_keeps_running() -> Result<()> {
     let directory = TempDir::new()?;
     let config = format!("smtp-listener 127.0.0.1:0\nhealth-listener 127.0.0.1:0\n{SHARED}");
     let node = Node::start(directory.path(), &config).await?;

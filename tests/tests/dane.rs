@@ -1,5 +1,5 @@
-//! DANE with a real name server: zones that are signed, signed wrongly and not signed, and what a
-//! node sends to the servers that they name.
+//! Tests of DANE against a real name server, with validly signed, bogus and unsigned zones,
+//! checking what a node sends to their MX hosts.
 
 use anyhow::{Result, ensure};
 use convoy_tests::certificates::{Authority, Identity};
@@ -11,13 +11,13 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use tempfile::TempDir;
 
-/// `3 0 0` and the whole certificate.
+/// A DANE-EE TLSA record (`3 0 0`) with the server's whole certificate.
 fn own(identity: &Identity) -> Result<String> {
     let der = CertificateDer::from_pem_slice(identity.certificate_pem.as_bytes())?;
     Ok(format!("3 0 0 {}", hex(&der)))
 }
 
-/// `2 0 0` and the whole authority.
+/// A DANE-TA TLSA record (`2 0 0`) with the whole CA certificate.
 fn authority(authority: &Authority) -> Result<String> {
     let der = CertificateDer::from_pem_slice(authority.pem().as_bytes())?;
     Ok(format!("2 0 0 {}", hex(&der)))
@@ -27,7 +27,8 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02X}")).collect()
 }
 
-/// A domain whose only exchanger is on loopback, with TLSA records for the sink's port.
+/// The records of a domain whose only MX host is on loopback, with TLSA records for the sink's
+/// port.
 fn domain(name: &str, sink: &Sink, records: &[String]) -> String {
     let port = sink.address.port();
     let mut text = format!("{name} 300 IN MX 10 mx.{name}\nmx.{name} 300 IN A 127.0.0.1\n");
@@ -44,8 +45,8 @@ struct Site {
 }
 
 impl Site {
-    /// `domains` are names with the sink that their mail goes to. A forger has the zone `plain` for an
-    /// excuse.
+    /// Starts the name server and a node. `domains` pairs each domain with the sink that receives
+    /// its mail. Forged responses claim to come from the unsigned zone `plain`.
     async fn start(
         zones: &[Zone],
         domains: &[(&str, &Sink)],
@@ -74,7 +75,7 @@ impl Site {
         Ok(Self { node, _zones: zones, _directories: directories })
     }
 
-    /// Sends to a domain; gives the row of the delivery or of the queue that waits.
+    /// Sends a message to a domain, and returns the row of its delivery or of the queue's deferral.
     async fn outcome(&self, domain: &str) -> Result<Row> {
         self.node.give(&format!("user@{domain}"), "").await?;
         let queue = format!("{domain}/");
@@ -91,7 +92,7 @@ fn words(row: &Row) -> (&str, &str, &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn signed_records_decide_and_what_is_not_signed_does_not() -> Result<()> {
+async fn only_signed_tlsa_records_are_enforced() -> Result<()> {
     let (ours, theirs) = (Authority::new("ours")?, Authority::new("theirs")?);
     let identity = ours.issue(&["mx.named.signed", "named.signed"])?;
     let other = theirs.issue(&["elsewhere.example"])?;
@@ -135,9 +136,9 @@ async fn signed_records_decide_and_what_is_not_signed_does_not() -> Result<()> {
         ("stripped.signed", &clear, ("tq", "dane", "")),
         ("broken.signed", &broken, ("tq", "dane", "")),
         ("norecords.signed", &clear, ("d", "may", "Clear (not offered)")),
-        // The records of the name at the end of the alias count, not those of the alias.
+        // The TLSA records of the CNAME's target apply, not those of the alias.
         ("alias.signed", &good, ("d", "dane", "Verified")),
-        // Nobody signs the alias that comes of a signed DNAME record.
+        // The CNAME synthesized from a signed DNAME record has no signature of its own.
         ("d.old.signed", &good, ("d", "dane", "Verified")),
         ("d.plain", &clear, ("d", "may", "Clear (not offered)")),
     ];
@@ -154,8 +155,8 @@ async fn signed_records_decide_and_what_is_not_signed_does_not() -> Result<()> {
     site.node.stop().await
 }
 
-/// A site with somebody in the middle, and the sink of the domains `d.signed`, which has TLSA records,
-/// and `d.plain`.
+/// Starts a node behind a forging DNS proxy, and the sink for the domains `d.signed`, which has
+/// TLSA records, and `d.plain`.
 async fn forged(forgery: Forgery) -> Result<(Site, Sink)> {
     let identity = Authority::new("ours")?.issue(&["mx.d.signed"])?;
     let clear = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
@@ -170,7 +171,7 @@ async fn forged(forgery: Forgery) -> Result<(Site, Sink)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_in_the_middle_gets_mail_in_clear_by_hiding_records() -> Result<()> {
+async fn hiding_tlsa_records_does_not_downgrade_to_plaintext() -> Result<()> {
     for forgery in [Forgery::NoTlsa, Forgery::OtherTlsa] {
         let (site, clear) = forged(forgery).await?;
         let row = site.outcome("d.signed").await?;
@@ -184,11 +185,11 @@ async fn nobody_in_the_middle_gets_mail_in_clear_by_hiding_records() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_in_the_middle_gets_mail_returned_by_denying_a_domain() -> Result<()> {
+async fn a_forged_nxdomain_does_not_bounce_mail_for_a_signed_domain() -> Result<()> {
     let (site, clear) = forged(Forgery::NoDomain).await?;
     let row = site.outcome("d.signed").await?;
     assert_eq!(&row["type"], "tq", "{row:?}\n{}", site.node.log());
-    // Without signatures there is nothing to tell it by.
+    // In an unsigned zone, the forgery cannot be detected.
     let row = site.outcome("d.plain").await?;
     assert_eq!(&row["type"], "b", "{row:?}\n{}", site.node.log());
     assert_eq!(clear.messages().len(), 0);
@@ -196,7 +197,7 @@ async fn nobody_in_the_middle_gets_mail_returned_by_denying_a_domain() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_operator_is_told_each_step() -> Result<()> {
+async fn resolve_shows_each_step_of_the_dane_check() -> Result<()> {
     let authority = Authority::new("ours")?;
     let identity = authority.issue(&["mx.d.signed"])?;
     let server = sink(&identity).await?;
@@ -216,6 +217,6 @@ async fn the_operator_is_told_each_step() -> Result<()> {
     }
     let json = site.node.json(&["resolve", "d.signed", "--connect", "--use-mta-sts"]).await?;
     ensure!(json["step"].as_array().is_some_and(|steps| steps.len() > 8), "{json}");
-    ensure!(server.messages().is_empty(), "nothing was to be sent");
+    ensure!(server.messages().is_empty(), "`resolve` must not send mail");
     site.node.stop().await
 }

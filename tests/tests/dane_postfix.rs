@@ -1,7 +1,8 @@
-//! The same servers and TLSA records judged by Postfix (`posttls-finger -l dane`) and by us.
+//! Differential test of DANE: Postfix (`posttls-finger -l dane`) and Convoy verify the same servers
+//! against the same TLSA records.
 //!
-//! Postfix asks the system's resolver, so this runs in a network of its own with a name server that
-//! validates. Without the right to make one the test fails.
+//! Postfix uses the system resolver, so the test runs in its own network namespace with a
+//! validating name server. It fails if it is not permitted to create one.
 
 use std::path::Path;
 
@@ -15,9 +16,9 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tempfile::TempDir;
 
-/// A server and what is published for it.
+/// A server and the TLSA records published for it.
 struct Case {
-    /// Its name is `mx.NAME.signed`.
+    /// The label `NAME` in the host name `mx.NAME.signed`.
     name: String,
     server: usize,
     records: Vec<String>,
@@ -51,10 +52,10 @@ fn cases(servers: &[Identity]) -> Result<Vec<Case>> {
     Ok(each.enumerate().map(case).collect())
 }
 
-/// The server's certificate and its authority's, in hexadecimal digits.
+/// The server certificate and the CA certificate, in hexadecimal.
 fn both(identity: &Identity) -> Result<[String; 2]> {
     let chain = chain(identity)?;
-    ensure!(chain.len() == 2, "a chain of two");
+    ensure!(chain.len() == 2, "the chain must have two certificates");
     Ok([hex(&chain[0]), hex(&chain[1])])
 }
 
@@ -62,7 +63,7 @@ fn we_take(case: &Case, servers: &[Identity]) -> Result<bool> {
     let records =
         case.records.iter().map(|record| record.parse()).collect::<Result<Vec<Tlsa>, _>>()?;
     let names = vec![format!("mx.{}.signed", case.name)];
-    let check = Check::new(&records, names).context("usable records")?;
+    let check = Check::new(&records, names).context("no usable TLSA records")?;
     let chain = chain(&servers[case.server])?;
     let algorithms =
         rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms;
@@ -93,7 +94,7 @@ kill $(jobs -p)
 exit 0
 ";
 
-/// Writes what the script needs.
+/// Writes the files that the script needs.
 async fn prepare(place: &Path, servers: &[Identity], cases: &[Case]) -> Result<()> {
     let mut records = String::new();
     let mut list = String::new();
@@ -107,7 +108,7 @@ async fn prepare(place: &Path, servers: &[Identity], cases: &[Case]) -> Result<(
     let zones = [Zone { name: "signed", signing: Signing::Good, records }];
     let Files { clauses, anchors } = Files::write(place, &zones).await?;
     let key = std::fs::read_to_string(anchors)?;
-    let key = key.split("DNSKEY ").nth(1).context("a key")?;
+    let key = key.split("DNSKEY ").nth(1).context("the trust anchor file has no key")?;
     let mut words = key.split_ascii_whitespace();
     let head: Vec<_> = words.by_ref().take(3).collect();
     let (head, key) = (head.join(" "), words.collect::<String>());
@@ -136,13 +137,13 @@ async fn prepare(place: &Path, servers: &[Identity], cases: &[Case]) -> Result<(
 }
 
 #[tokio::test]
-async fn servers_are_judged_as_postfix_judges_them() -> Result<()> {
+async fn dane_verification_agrees_with_postfix() -> Result<()> {
     let (allowed, said) = try_run("unshare", &["-mn", "true"]).await?;
     ensure!(allowed, "this test needs mount and network namespaces: {said}");
     let directory = TempDir::new()?;
     let names: Vec<String> = (0..12).map(|n| format!("mx.c{n}.signed")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    // The first is for all names, the second for none of them.
+    // The first certificate covers all names, the second none of them.
     let servers = [
         Authority::new("ours")?.issue(&names)?,
         Authority::new("theirs")?.issue(&["elsewhere.example"])?,
@@ -162,6 +163,6 @@ async fn servers_are_judged_as_postfix_judges_them() -> Result<()> {
         assert_eq!(ours, theirs, "{} {:?}: {said}", case.server, case.records);
         taken += usize::from(ours);
     }
-    ensure!(taken > 3 && taken < cases.len() - 3, "{taken} of {} were taken", cases.len());
+    ensure!(taken > 3 && taken < cases.len() - 3, "{taken} of {} servers were verified", cases.len());
     Ok(())
 }

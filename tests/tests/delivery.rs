@@ -1,4 +1,4 @@
-//! Mail finds its way by DNS, its failures come back as notices, and waiting survives a restart.
+//! Tests of delivery: routing by DNS, DSNs for failures, and retries across a restart.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -23,10 +23,10 @@ async fn send(node: &Node, from: &str, to: &[&str]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mail_goes_where_dns_says_and_comes_back_when_it_says_nowhere() -> Result<()> {
+async fn mail_is_routed_by_mx_and_bounces_without_a_usable_host() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let zone = HashMap::from([
-        // Nobody listens at the first exchanger.
+        // Nothing listens on the preferred MX host.
         ("two.example", Entry::Mx(vec![(20, "up.example"), (10, "down.example")])),
         ("down.example", Entry::Address(Ipv4Addr::new(127, 0, 0, 9))),
         ("up.example", Entry::Address(Ipv4Addr::LOCALHOST)),
@@ -56,7 +56,7 @@ async fn mail_goes_where_dns_says_and_comes_back_when_it_says_nowhere() -> Resul
     assert_eq!(notices.len(), 2);
     ensure!(notices.iter().all(|notice| notice.recipients[0].contains(from)), "{notices:?}");
 
-    // A message without a sender has nobody to be told.
+    // A message with a null sender gets no DSN.
     send(&node, "", &["v@gone.example"]).await?;
     node.row("b", "v@gone.example").await?;
     node.stop().await?;
@@ -65,7 +65,7 @@ async fn mail_goes_where_dns_says_and_comes_back_when_it_says_nowhere() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn attempts_are_counted_over_a_restart_until_the_message_is_given_up() -> Result<()> {
+async fn retries_continue_across_a_restart_until_the_message_bounces() -> Result<()> {
     let behaviour = Behaviour::new(Tls::NotOffered).answering("full", "452 4.2.2 mailbox full");
     let sink = Sink::start(behaviour).await?;
     let directory = TempDir::new()?;
@@ -81,7 +81,7 @@ async fn attempts_are_counted_over_a_restart_until_the_message_is_given_up() -> 
     send(&node, "sender@client.example", &to).await?;
     node.row("t", "full@x.example").await?;
     let messages = sink.wait_for(1).await;
-    assert_eq!(messages[0].recipients.len(), 300, "all in one transaction");
+    assert_eq!(messages[0].recipients.len(), 300, "all recipients must be in one transaction");
     node.kill().await?;
 
     let node = Node::restart(directory.path()).await?;
@@ -89,6 +89,6 @@ async fn attempts_are_counted_over_a_restart_until_the_message_is_given_up() -> 
     assert_eq!(bounce["dsnStatus"], "4.2.2 (mailbox full)");
     assert_eq!(bounce["dsnDiag"], "smtp;452 4.2.2 mailbox full");
     let messages = sink.wait_for(2).await;
-    ensure!(messages[1].recipients[0].contains("sender@client.example"), "only the notice is new");
+    ensure!(messages[1].recipients[0].contains("sender@client.example"), "only the DSN may be sent after the restart");
     node.stop().await
 }

@@ -1,5 +1,5 @@
-//! What `deploy/` offers can be used: configurations are accepted, parts fit together, scripts do
-//! what they say.
+//! Tests of the files in `deploy/`: the configurations are valid, the parts are consistent, and the
+//! scripts work.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -20,13 +20,13 @@ fn shown(path: &Path) -> String {
     path.display().to_string()
 }
 
-/// Writes a script that takes the place of a program.
+/// Writes an executable script that stands in for a program.
 fn write_script(path: &Path, text: &str) -> Result<()> {
     std::fs::write(path, text)?;
     Ok(std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755))?)
 }
 
-/// Checks a configuration as an operator does: one file, or a node's and the shared one.
+/// Runs `mtad --check-config` on one file, or on a node's file together with the shared one.
 async fn accepted(path: &Path, shared: Option<&Path>) -> Result<()> {
     let (mtad, path, shared) = (shown(&program("mtad")), shown(path), shared.map(shown));
     let mut arguments = vec!["--check-config", &path];
@@ -35,14 +35,14 @@ async fn accepted(path: &Path, shared: Option<&Path>) -> Result<()> {
     }
     let (good, said) = try_run(&mtad, &arguments).await?;
     ensure!(good, "{said}");
-    // Containers log to where their log is collected.
+    // The log-file warning is expected, because containers leave logging to their runtime.
     let doubt = |line: &&str| line.contains("warning: ") && !line.contains("no log-file");
     ensure!(said.lines().find(doubt).is_none(), "{said}");
     Ok(())
 }
 
 #[tokio::test]
-async fn configurations_of_one_node_are_accepted() -> Result<()> {
+async fn single_node_configurations_are_accepted() -> Result<()> {
     let directory = TempDir::new()?;
     let path = directory.path().join("config");
     let certificate = directory.path().join("smtp-cert.pem");
@@ -58,7 +58,7 @@ async fn configurations_of_one_node_are_accepted() -> Result<()> {
 }
 
 #[tokio::test]
-async fn configurations_of_clusters_are_accepted() -> Result<()> {
+async fn cluster_configurations_are_accepted() -> Result<()> {
     let directory = TempDir::new()?;
     let certificate = directory.path().join("mail.pem");
     Authority::new("test")?.issue(&["mx1.example.com"])?.write(&certificate)?;
@@ -70,9 +70,9 @@ async fn configurations_of_clusters_are_accepted() -> Result<()> {
         std::fs::write(&path, node)?;
         let shared = deploy().join(of).join("cluster.conf");
         accepted(&path, Some(&shared)).await?;
-        // It starts with its own file alone, before it knows what the others share.
+        // A node starts with only its own file, before it receives the shared configuration.
         accepted(&path, None).await?;
-        // What stands there to be taken in is good, too.
+        // The commented-out examples must also be valid.
         let whole = std::fs::read_to_string(&shared)?;
         let whole = whole.replace("\n#<", "\n<").replace("\n#    ", "\n    ");
         let shared = directory.path().join("cluster.conf");
@@ -90,17 +90,19 @@ async fn haproxy_accepts_its_configurations() -> Result<()> {
     Ok(())
 }
 
-/// Debian's Python, for Debian's YAML: another one may come first in the path.
+/// Uses Debian's Python, which has Debian's YAML module; another Python may come first on the
+/// `PATH`.
 #[tokio::test]
-async fn the_parts_fit_together() -> Result<()> {
+async fn deployment_files_are_consistent() -> Result<()> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("deployment.py");
     run("/usr/bin/python3", &[&shown(&script), &shown(&deploy())]).await?;
     Ok(())
 }
 
-/// Every metric is there, and every command that an alert names.
+/// Every metric in the alerts and the dashboard must exist, and so must every command that an alert
+/// suggests.
 #[tokio::test]
-async fn alerts_and_the_dashboard_ask_for_what_there_is() -> Result<()> {
+async fn alerts_and_the_dashboard_use_existing_metrics_and_commands() -> Result<()> {
     let directory = TempDir::new()?;
     let listeners = "smtp-listener 127.0.0.1:0\nhealth-listener 127.0.0.1:0\n";
     let node = Node::start(directory.path(), listeners).await?;
@@ -121,41 +123,42 @@ async fn alerts_and_the_dashboard_ask_for_what_there_is() -> Result<()> {
     node.stop().await
 }
 
-/// Whoever gets the programs gets the licences of what is linked into them.
+/// The binaries must ship with the licences of all libraries linked into them.
 #[tokio::test]
-async fn notices_are_those_of_all_libraries() -> Result<()> {
+async fn licence_notices_cover_all_libraries() -> Result<()> {
     let directory = TempDir::new()?;
     run(&shown(&deploy().join("notices")), &[&shown(directory.path())]).await?;
     let text = std::fs::read_to_string(directory.path().join("copyright"))?;
     for part in [
         "the Convoy developers",
         "rustls@",
-        // Within crates: RocksDB, jemalloc, AWS-LC.
+        // C libraries bundled in crates: RocksDB, jemalloc, AWS-LC.
         "The LevelDB Authors",
         "Jason Evans",
         "AWS Libcrypto",
-        // A notice, which is no licence.
+        // A NOTICE file, which is separate from the licence.
         "Additional Notices for Moka",
     ] {
         ensure!(text.contains(part), "{part} is missing");
     }
-    ensure!(!text.contains("GNU GENERAL PUBLIC LICENSE"), "RocksDB is here under another licence");
-    ensure!(directory.path().join("rust-library.html").exists(), "Rust's own is missing");
+    ensure!(!text.contains("GNU GENERAL PUBLIC LICENSE"), "RocksDB is used under its other licence, not the GPL");
+    ensure!(directory.path().join("rust-library.html").exists(), "the Rust standard library's notices are missing");
     Ok(())
 }
 
-/// What only BOLT needs is half of a program.
+/// The relocations that only BOLT needs make up half of a binary, so they are stripped. The dynamic
+/// ones must remain.
 #[tokio::test]
-async fn a_program_that_bolt_does_not_lay_out_has_what_it_needs() -> Result<()> {
+async fn a_binary_that_bolt_skips_keeps_only_its_dynamic_relocations() -> Result<()> {
     let directory = TempDir::new()?;
     let at = |name: &str| shown(&directory.path().join(name));
-    // Its start has to relocate the table.
+    // The table must be relocated at program start.
     let source = "static int zero(void) { return 0; }\nint (*volatile table[])(void) = {zero};\n\
         int main(void) { return table[0](); }\n";
     std::fs::write(at("main.c"), source)?;
     let (source, linked) = (at("main.c"), at("linked"));
     run("gcc", &["-fPIE", "-pie", "-Wl,--emit-relocs", &source, "-o", &linked]).await?;
-    // There is no layout for this version.
+    // No recorded layout exists for this compiler version.
     write_script(&directory.path().join("rustc"), "#!/bin/sh\necho rustc 1.0.0\n")?;
     let output = Command::new(deploy().join("profile/arrange"))
         .args([linked, at("program")])
@@ -170,7 +173,7 @@ async fn a_program_that_bolt_does_not_lay_out_has_what_it_needs() -> Result<()> 
 }
 
 #[tokio::test]
-async fn scripts_can_be_read_by_a_plain_shell() -> Result<()> {
+async fn scripts_are_executable_and_valid_posix_shell() -> Result<()> {
     for path in [
         "notices",
         "profile/arrange",
@@ -184,13 +187,13 @@ async fn scripts_can_be_read_by_a_plain_shell() -> Result<()> {
         let path = deploy().join(path);
         run("dash", &["-n", &shown(&path)]).await?;
         let mode = std::fs::metadata(&path)?.permissions().mode();
-        ensure!(mode & 0o111 == 0o111, "{} cannot be executed", path.display());
+        ensure!(mode & 0o111 == 0o111, "{} is not executable", path.display());
     }
     Ok(())
 }
 
-/// A container for `convoy-start`: an `mtad` that tells its arguments and its token, and an
-/// `mtactl` that gives one for peers whose name begins with `good`.
+/// A fake container for `convoy-start`. Its `mtad` prints its arguments and its token, and its
+/// `mtactl` issues a token for peers whose name starts with `good`.
 struct Container(TempDir);
 
 impl Container {
@@ -224,8 +227,8 @@ impl Container {
         Ok(std::fs::write(self.at("credentials"), "secret")?)
     }
 
-    /// Starts the node `me` where few files may be open; gives the arguments of `mtad` besides its
-    /// configuration, and its token.
+    /// Starts the node `me` with a low limit on open files. Returns the arguments of `mtad` other
+    /// than its configuration, followed by its token.
     async fn start(&self, me: &str, peers: &str, founder: &str) -> Result<String> {
         let output = Command::new("sh")
             .args(["-c", "ulimit -S -n 64 && exec \"$0\""])
@@ -251,7 +254,7 @@ impl Container {
 }
 
 #[tokio::test]
-async fn a_container_starts_as_what_it_is() -> Result<()> {
+async fn a_container_bootstraps_joins_or_restarts_according_to_its_state() -> Result<()> {
     let peers = "good1:2526 down:2526 good2:2526";
     let joins_by_2 = "--join good2:2526 cj1-a_B-9";
     let joins_by_1 = "--join good1:2526 cj1-a_B-9";
@@ -278,7 +281,7 @@ async fn a_container_starts_as_what_it_is() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_node_opens_more_files_than_a_container_begins_with() -> Result<()> {
+async fn the_start_script_raises_the_open_file_limit() -> Result<()> {
     let container = Container::new()?;
     write_script(&container.at("bin/mtad"), "#!/bin/sh\nulimit -S -n\n")?;
     let most = container.start("single", "", "no").await?;
@@ -287,11 +290,11 @@ async fn a_node_opens_more_files_than_a_container_begins_with() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_node_waits_until_there_is_a_cluster() -> Result<()> {
+async fn a_joining_node_waits_until_the_cluster_exists() -> Result<()> {
     let container = Container::new()?;
     let starting = container.start("node", "good1:2526", "no");
     let founding = async {
-        // Whether it waits already makes no difference to what it does.
+        // The result is the same whether or not the node is already waiting.
         tokio::task::yield_now().await;
         container.has_credentials()
     };
@@ -301,10 +304,10 @@ async fn a_node_waits_until_there_is_a_cluster() -> Result<()> {
     Ok(())
 }
 
-/// Kubernetes as far as the Job can tell: nodes that share a configuration, and a secret that is
-/// gone.
+/// Fakes Kubernetes for the bootstrap Job: the nodes already share a configuration, and the secret
+/// is missing.
 #[tokio::test]
-async fn the_job_leaves_a_configuration_that_is_there() -> Result<()> {
+async fn the_bootstrap_job_keeps_an_existing_configuration() -> Result<()> {
     let directory = TempDir::new()?;
     let kubectl = directory.path().join("kubectl");
     let text = "#!/bin/sh\ncase \"$*\" in\n\
@@ -323,7 +326,7 @@ async fn the_job_leaves_a_configuration_that_is_there() -> Result<()> {
     Ok(())
 }
 
-/// Three containers as far as the scripts can tell, on addresses of their own of this machine.
+/// Emulates three containers for the scripts, each on its own loopback address.
 struct Site {
     directory: TempDir,
     port: u16,
@@ -397,7 +400,7 @@ impl Site {
         Ok(())
     }
 
-    /// Waits until the node runs with a configuration that says `max-smtp-out LIMIT`.
+    /// Waits until the node's configuration has `max-smtp-out` set to `limit`.
     async fn shares(&self, host: &str, limit: &str) -> Result<()> {
         let (mtactl, socket) = (shown(&program("mtactl")), shown(&self.at(host).join("mtad.sock")));
         let ask = ["--socket", &socket, "show", "settings", "x.example"];
@@ -411,11 +414,11 @@ impl Site {
         eventually("the shared configuration", in_force).await.with_context(|| host.to_owned())
     }
 
-    /// The number by which the cluster knows this node.
+    /// The node's numeric id in the cluster.
     fn number(&self, host: &str) -> Result<u64> {
         let path = self.at(host).join("spool/cluster/identity.json");
         let text = std::fs::read_to_string(path)?;
-        let (_, rest) = text.split_once("\"node\":").context("no number")?;
+        let (_, rest) = text.split_once("\"node\":").context("the identity file has no node id")?;
         let digits: String = rest.trim_start().chars().take_while(char::is_ascii_digit).collect();
         Ok(digits.parse()?)
     }
@@ -424,7 +427,7 @@ impl Site {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_scripts_make_a_cluster_that_survives_restarts_and_an_empty_disk() -> Result<()> {
     let site = Site::new()?;
-    // The others are there first, and wait.
+    // Start the joining nodes first, so that they have to wait.
     let mut nodes = Vec::new();
     for host in HOSTS.iter().rev() {
         nodes.push(site.start(host)?);
@@ -436,10 +439,11 @@ async fn the_scripts_make_a_cluster_that_survives_restarts_and_an_empty_disk() -
     }
     let mut numbers: Vec<u64> =
         HOSTS.iter().map(|host| site.number(host)).collect::<Result<_>>()?;
-    ensure!(numbers[0] == 1, "the founder is {}", numbers[0]);
+    ensure!(numbers[0] == 1, "the bootstrap node has id {}", numbers[0]);
     numbers.sort_unstable();
     ensure!(numbers == [1, 2, 3], "{numbers:?}");
-    // Once more changes nothing, also when the credentials are lost: what was pushed since stays.
+    // Bootstrapping again changes nothing, even without the credentials: a configuration pushed
+    // since then is kept.
     let (mtactl, later) = (shown(&program("mtactl")), shown(&site.at("later.conf")));
     let socket = shown(&site.at(HOSTS[0]).join("mtad.sock"));
     std::fs::write(&later, "<domain *>\n max-smtp-out 9\n</domain>\n")?;
@@ -448,7 +452,8 @@ async fn the_scripts_make_a_cluster_that_survives_restarts_and_an_empty_disk() -
     site.found().await?;
     site.shares(HOSTS[0], "9").await?;
 
-    // A member goes on; the founder with an empty disk does not found a second cluster.
+    // A member rejoins with its id. The bootstrap node, restarted with an empty disk, does not
+    // create a second cluster.
     let second = site.number(HOSTS[1])?;
     for (index, host) in [(1, HOSTS[1]), (2, HOSTS[0])] {
         nodes[index].kill().await?;
@@ -458,7 +463,7 @@ async fn the_scripts_make_a_cluster_that_survives_restarts_and_an_empty_disk() -
         nodes[index] = site.start(host)?;
         site.ready(host).await?;
     }
-    ensure!(site.number(HOSTS[1])? == second, "a member has another number");
-    ensure!(site.number(HOSTS[0])? == 4, "an empty disk came back under an old number");
+    ensure!(site.number(HOSTS[1])? == second, "a restarted member has a new id");
+    ensure!(site.number(HOSTS[0])? == 4, "a node with an empty disk reused an old id");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Mail leaves with DKIM signatures, and a verifier that others wrote (dkimpy) finds them good.
+//! Tests that outgoing mail carries DKIM signatures that an independent verifier (dkimpy) accepts.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -16,7 +16,7 @@ const LISTENER: &str = "smtp-listener 127.0.0.1:0\nhealth-listener 127.0.0.1:0\n
     <source 127.0.0.1>\n always-allow-relaying yes\n process-x-dkim-options yes\n \
     process-x-dkim-key yes\n</source>\n";
 
-/// A node that signs and hands all mail to `port`.
+/// Starts a node that signs all mail and relays it to `port`.
 async fn node(directory: &Path, port: u16, more: &str) -> Result<Node> {
     let config = format!(
         "{LISTENER}<domain *>\n smtp-hosts [127.0.0.1]:{port}\n dkim-sign yes\n</domain>\n{more}"
@@ -46,7 +46,7 @@ async fn submit(node: &Node, from: &str, to: &[&str], message: &[u8]) -> Result<
     Ok(())
 }
 
-/// The value of a tag of the n-th signature, without white space.
+/// The value of a tag in the `n`th signature, with whitespace removed.
 fn tag(message: &Received, n: usize, name: &str) -> Option<String> {
     let text = String::from_utf8_lossy(&message.data).replace("\r\n ", "");
     let (header, _) = text.split_once("\r\n\r\n")?;
@@ -56,7 +56,7 @@ fn tag(message: &Received, n: usize, name: &str) -> Option<String> {
     plain.split(';').find_map(value)
 }
 
-/// Bodies that have broken signatures somewhere.
+/// Bodies with edge cases that are known to break DKIM implementations.
 fn bodies() -> Vec<Vec<u8>> {
     vec![
         b"Hello.\r\n".to_vec(),
@@ -67,13 +67,13 @@ fn bodies() -> Vec<Vec<u8>> {
         "Gr\u{fc}\u{df}e aus K\u{f6}ln\r\n".as_bytes().to_vec(),
         b"no UTF-8: \xe4\xf6\xfc\x80\xff\r\n".to_vec(),
         [vec![b'x'; 20_000], b" \r\n".to_vec(), b"y  z".repeat(2_000), b"\r\n".to_vec()].concat(),
-        // Large enough to be hashed elsewhere.
+        // Large enough to be hashed on another thread.
         b"one more  line \r\n.and another\r\n".repeat(12_000),
     ]
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_forms_of_all_bodies_verify_with_keys_of_all_kinds() -> Result<()> {
+async fn signatures_verify_for_all_canonicalizations_bodies_and_key_types() -> Result<()> {
     let mut workshop = Workshop::new()?;
     let kinds = ["rsa:2048", "rsa:1024", "ed25519", "rsa:4096"];
     let mut config = String::new();
@@ -82,7 +82,7 @@ async fn all_forms_of_all_bodies_verify_with_keys_of_all_kinds() -> Result<()> {
     }
     let forms = ["relaxed/relaxed", "relaxed/simple", "simple/relaxed", "simple/simple"];
     for (n, form) in forms.iter().enumerate() {
-        let (headers, body) = form.split_once('/').context("two forms")?;
+        let (headers, body) = form.split_once('/').context("expected header/body canonicalization")?;
         config += &format!(
             "<domain to{n}.example>\n dkim-headers-canon {headers}\n dkim-body-canon {body}\n \
              dkim-add-timestamp yes\n dkim-expire-after 7d\n dkim-headers X-Folded, X-Twice\n \
@@ -109,14 +109,14 @@ async fn all_forms_of_all_bodies_verify_with_keys_of_all_kinds() -> Result<()> {
         let what = String::from_utf8_lossy(&message.data[..message.data.len().min(2_000)]);
         ensure!(good == [true], "{good:?}:\n{what}");
         let n = forms.iter().position(|f| tag(message, 0, "c").as_deref() == Some(f));
-        let n = n.with_context(|| format!("an unknown form:\n{what}"))?;
+        let n = n.with_context(|| format!("unknown canonicalization:\n{what}"))?;
         ensure!(message.recipients[0].contains(&format!("to{n}.")), "{what}");
         let time = |name| tag(message, 0, name).and_then(|time| time.parse::<u64>().ok());
         assert_eq!(time("x").zip(time("t")).map(|(x, t)| x - t), Some(7 * 86_400), "{what}");
         let covered = tag(message, 0, "h").unwrap_or_default();
         assert_eq!(covered.matches("X-Twice").count(), 2, "{what}");
     }
-    // One byte less, and the verifier would have noticed.
+    // As a control, the verifier must detect a change of one byte.
     let damaged = replace_first(&messages[0].data, b"Subject", b"Sabject");
     assert_eq!(workshop.verify([damaged.as_slice()]).await?, [[false]]);
     let metrics = node.ask_health("/metrics").await?;
@@ -126,12 +126,12 @@ async fn all_forms_of_all_bodies_verify_with_keys_of_all_kinds() -> Result<()> {
 }
 
 fn replace_first(text: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
-    let at = text.windows(from.len()).position(|part| part == from).expect("it is there");
+    let at = text.windows(from.len()).position(|part| part == from).expect("the pattern occurs in the text");
     [&text[..at], to, &text[at + from.len()..]].concat()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_signatures_closed_headers_and_identities() -> Result<()> {
+async fn dual_signing_oversigning_and_identities() -> Result<()> {
     let mut workshop = Workshop::new()?;
     let mut config = workshop.key("r1", "shop.example", "rsa:2048").await?;
     config += &workshop.key("e1", "shop.example", "ed25519").await?;
@@ -158,15 +158,16 @@ async fn two_signatures_closed_headers_and_identities() -> Result<()> {
     assert_eq!(said, [[true, true], [true, true], [true, true]]);
     let tags = |n: usize, name| [tag(&messages[n], 0, name), tag(&messages[n], 1, name)];
     let some = |texts: [&str; 2]| texts.map(|text| Some(text.to_owned()));
-    // The key of a domain above signs where there is no other.
+    // A parent domain's key is used if the subdomain has none.
     assert_eq!(tags(0, "d"), some(["shop.example", "esp.example"]));
     assert_eq!(tags(0, "i"), some(["a@news.shop.example", "bounce@mail.esp.example"]));
     assert_eq!(tags(1, "d"), some(["esp.example", "esp.example"]));
     assert_eq!(tags(1, "i"), some(["@esp.example", "bounce@mail.esp.example"]));
-    // One key for each kind of verifier.
+    // One RSA and one Ed25519 signature, so that every verifier supports one of them.
     assert_eq!(tags(2, "s"), some(["r1", "e1"]));
     assert_eq!(tags(2, "a"), some(["rsa-sha256", "ed25519-sha256"]));
-    // Nobody adds a second subject, or a first address for replies, unnoticed by the first one.
+    // The first signature oversigns these headers, so adding a second Subject or a Reply-To breaks
+    // it.
     let first = &messages[0].data;
     for added in [&b"Subject: y\r\n"[..], b"Reply-To: z@evil.example\r\n"] {
         let more = [added, first].concat();
@@ -176,7 +177,7 @@ async fn two_signatures_closed_headers_and_identities() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_choose_their_key_and_their_headers_do_not_leave() -> Result<()> {
+async fn x_dkim_headers_select_the_key_and_are_removed() -> Result<()> {
     let mut workshop = Workshop::new()?;
     let mut config = workshop.key("a", "shop.example", "rsa:2048").await?;
     config += &workshop.key("b", "shop.example", "rsa:2048").await?;
@@ -189,7 +190,7 @@ async fn messages_choose_their_key_and_their_headers_do_not_leave() -> Result<()
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let node = node(directory.path(), sink.address.port(), &config).await?;
-    let path = own.split(", ").last().context("a path")?.trim();
+    let path = own.split(", ").last().context("the line has no key path")?.trim();
     let key = std::fs::read_to_string(path)?.trim_end().replace('\n', "\r\n ");
     let own = format!("X-DKIM-Options: s=c\r\nX-DKIM-Key: {key}\r\n");
     let cases = [
@@ -217,7 +218,7 @@ async fn messages_choose_their_key_and_their_headers_do_not_leave() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn signatures_hold_through_postfix_that_is_sent_chunks() -> Result<()> {
+async fn signatures_survive_bdat_through_postfix() -> Result<()> {
     let mut workshop = Workshop::new()?;
     let key = workshop.key("s1", "shop.example", "rsa:2048").await?;
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
@@ -256,7 +257,7 @@ async fn signatures_hold_through_postfix_that_is_sent_chunks() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn notices_are_signed_and_a_reload_brings_another_key() -> Result<()> {
+async fn dsns_are_signed_and_a_reload_switches_the_key() -> Result<()> {
     let mut workshop = Workshop::new()?;
     let old = workshop.key("old", "mta.example", "rsa:2048").await?;
     let behaviour = Behaviour::new(Tls::NotOffered).answering("nobody", "550 5.1.1 no such user");
@@ -280,10 +281,10 @@ async fn notices_are_signed_and_a_reload_brings_another_key() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_in_the_dns_are_compared_with_the_keys() -> Result<()> {
+async fn dkim_check_compares_dns_records_with_the_keys() -> Result<()> {
     let mut workshop = Workshop::new()?;
     let mut keys = workshop.key("a", "shop.example", "ed25519").await?;
-    let (name, record) = workshop.records.iter().next().context("a record")?;
+    let (name, record) = workshop.records.iter().next().context("no DNS record")?;
     let text: &'static str = String::leak(record.clone());
     let zone = HashMap::from([(&*String::leak(name.clone()), Entry::Text(text))]);
     let names = dns::serve(zone).await?;
@@ -300,13 +301,13 @@ async fn records_in_the_dns_are_compared_with_the_keys() -> Result<()> {
     let missing = &workshop.records["b._domainkey.shop.example"];
     assert_eq!(lines[4], format!("b._domainkey.shop.example. IN TXT ( \"{missing}\" )"));
     let none = node.mtactl(&["dkim", "check", "other.example"]).await;
-    let none = format!("{:#}", none.err().context("a key for a stranger")?);
+    let none = format!("{:#}", none.err().context("the check succeeded for a domain without a key")?);
     ensure!(none.contains("no domain-key fits other.example"), "{none}");
     node.stop().await
 }
 
 #[tokio::test]
-async fn a_key_that_cannot_be_used_is_found_before_mail_goes_unsigned() -> Result<()> {
+async fn check_config_reports_unusable_keys() -> Result<()> {
     let directory = TempDir::new()?;
     let path = |name: &str| directory.path().join(name).display().to_string();
     run("openssl", &["genrsa", "-out", &path("short"), "768"]).await?;

@@ -1,5 +1,6 @@
-//! Source addresses that exist on one of three nodes: mail leaves from them whoever leads, goes on
-//! by another member of its pool when their node dies, or waits and says so.
+//! Tests of source addresses that exist on only one of three nodes. Mail is sent from them
+//! whichever node leads. If their node dies, mail moves to another member of its pool, or waits
+//! with a visible reason.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -15,26 +16,26 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
-/// The node that leads, and the two that have addresses.
+/// The partition leader, and the two nodes that have source addresses.
 const LEADER: u8 = 0;
 const OWNER: u8 = 1;
 const OTHER: u8 = 2;
 const BODY_BYTES: usize = 3 << 20;
 
-/// A cluster whose nodes have addresses of their own.
+/// A cluster whose nodes have their own source addresses.
 struct Site {
     cluster: Cluster,
     sink: Sink,
-    /// Exists on `OWNER` only; two virtual MTAs have it.
+    /// An address that exists only on `OWNER`; two virtual MTAs use it.
     rare: IpAddr,
-    /// Exists on `OTHER` only.
+    /// An address that exists only on `OTHER`.
     spare: IpAddr,
-    // Dropped last: the nodes live in it.
+    // Dropped last, because it holds the nodes' files.
     _directory: TempDir,
 }
 
 impl Site {
-    /// The sink says nothing after the first message's final dot.
+    /// Starts the cluster, and a sink that hangs after the first message's final dot.
     async fn start() -> Result<Self> {
         let mut network = Network::new()?;
         network.grow(OTHER)?;
@@ -53,12 +54,12 @@ impl Site {
         Ok(site)
     }
 
-    /// Lets `LEADER` lead the partition.
+    /// Makes `LEADER` the leader of the partition.
     async fn lead(&self) -> Result<()> {
         let leader = self.cluster.member(LEADER).id.clone();
-        eventually("the node to lead that has no address", async || {
+        eventually("the node without source addresses to become leader", async || {
             if self.cluster.leader("p0").await.ok()? != LEADER {
-                // It may have to catch up first.
+                // The transfer may fail until the node has caught up.
                 let _ = self.cluster.ask(&["cluster", "transfer", "p0", &leader]).await;
                 return None;
             }
@@ -79,7 +80,7 @@ impl Site {
         Ok(reply["data"].clone())
     }
 
-    /// The only message that waits for this recipient.
+    /// The `show message` output, as text and as JSON, for the only message in this queue.
     async fn story(&self, queue: &str) -> Result<(String, Value)> {
         let list = self.json(&["list", "--queue", queue]).await?;
         let id = list["recipient"][0]["message"].as_str().context("no message")?.to_owned();
@@ -87,7 +88,7 @@ impl Site {
         Ok((self.cluster.ask(&["show", "message", &id]).await?, story))
     }
 
-    /// Rows of a type for a recipient's domain, or of its queue.
+    /// The rows of type `kind` whose recipient or queue is in `domain`.
     fn rows(&self, kind: &str, domain: &str) -> Result<Vec<Row>> {
         let all = rows::read(&self.cluster.member(LEADER).directory, "acct")?;
         let about = |row: &Row| {
@@ -127,7 +128,7 @@ fn from(messages: &[Received], helo: &str) -> Vec<IpAddr> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mail_leaves_from_addresses_of_other_nodes_or_goes_on_or_waits() -> Result<()> {
+async fn mail_uses_remote_source_addresses_and_fails_over_or_waits() -> Result<()> {
     Network::available().map_err(anyhow::Error::msg)?;
     let mut site = Site::start().await?;
     what_a_dead_leader_left_through_another_node_is_unknown(&mut site).await?;
@@ -136,20 +137,20 @@ async fn mail_leaves_from_addresses_of_other_nodes_or_goes_on_or_waits() -> Resu
     site.cluster.restart(OWNER).await?;
     let messages = site.sink.wait_for(10).await;
     assert_eq!(from(&messages[9..], "lonely.example"), [site.rare]);
-    eventually("an audit that adds up", async || {
+    eventually("a successful audit", async || {
         let audit = site.json(&["audit"]).await.ok()?;
         (audit["difference"] == 0 && audit["total"]["delivered"] == 9).then_some(())
     })
     .await
 }
 
-/// The leader dies between the final dot and the answer that comes through the owner.
+/// The leader dies after the final dot, before the reply comes back through the address's owner.
 async fn what_a_dead_leader_left_through_another_node_is_unknown(site: &mut Site) -> Result<()> {
     site.send(LEADER, "lonely", "user@first.example", "hello").await?;
     site.sink.wait_for(1).await;
     site.cluster.mtactl(OTHER, &["pause", "queue", "*/*"]).await?;
     site.cluster.kill(LEADER).await?;
-    let unknown = eventually("the new leader to say what is unknown", async || {
+    let unknown = eventually("the new leader to list the in-doubt delivery", async || {
         let unknown = site.json(&["list", "--unknown"]).await.ok()?;
         (unknown["shown"] == 1).then_some(unknown)
     })
@@ -173,7 +174,7 @@ async fn a_body_goes_once_through_the_owner(site: &Site) -> Result<()> {
     site.send(OTHER, "lonely", "user@big.example", &text).await?;
     let messages = site.sink.wait_for(3).await;
     assert_eq!(messages[2].peer.ip(), site.rare);
-    ensure!(messages[2].data.len() > BODY_BYTES, "{} bytes came", messages[2].data.len());
+    ensure!(messages[2].data.len() > BODY_BYTES, "only {} bytes arrived", messages[2].data.len());
     let after = site.tunnels(OWNER).await?;
     let grown = |name: &str| {
         after[name].as_u64().unwrap_or_default() - before[name].as_u64().unwrap_or_default()
@@ -194,15 +195,15 @@ async fn a_pool_goes_on_and_the_rest_waits(site: &mut Site) -> Result<()> {
     }
     site.send(OTHER, "lonely", "user@wait.example", "hello").await?;
     let list = site.json(&["list", "--queue", "pool.example/rare"]).await?;
-    let began = list["shown"].as_u64().context("nothing is shown")?;
-    ensure!(began > 0, "no message of the pool began with the address that goes: {list}");
+    let began = list["shown"].as_u64().context("the list has no count")?;
+    ensure!(began > 0, "no message of the pool was assigned to the address that will fail: {list}");
     site.cluster.kill(OWNER).await?;
     site.cluster.mtactl(LEADER, &["resume", "queue", "*/*"]).await?;
     let messages = site.sink.wait_for(9).await;
     assert_eq!(from(&messages[3..], "spare.example"), [site.spare; 6]);
 
     let reason = format!("source address {} exists on no node that is up", site.rare);
-    let (text, story) = eventually("the message to say why it waits", async || {
+    let (text, story) = eventually("the message to show why it is waiting", async || {
         let (text, story) = site.story("wait.example/lonely").await.ok()?;
         let last = story["recipient"][0]["lastReply"].as_str()?.to_owned();
         last.starts_with(&reason).then_some((text, story))
@@ -211,14 +212,14 @@ async fn a_pool_goes_on_and_the_rest_waits(site: &mut Site) -> Result<()> {
     let waits = story["recipient"][0]["waitingFor"].as_str().unwrap_or_default();
     ensure!(waits.contains(&reason) && text.contains(&reason), "{text}\n{story}");
     let diag = |row: &Row| row["dsnDiag"].clone();
-    eventually("rows that say why it waits", async || {
+    eventually("rows with the reason for the deferral", async || {
         let waiting = site.rows("t", "wait.example").ok()?;
         let of_queue = site.rows("tq", "wait.example").ok()?;
         let said = |rows: &[Row]| rows.iter().any(|row| diag(row).contains(&reason));
         (said(&waiting) && said(&of_queue)).then_some(())
     })
     .await?;
-    // The others of the pool's messages began with the one that is alive.
+    // The pool's other messages were assigned to the surviving address from the start.
     let moved: Vec<String> = site.rows("t", "pool.example")?.iter().map(diag).collect();
     assert_eq!(moved.len() as u64, began, "{moved:?}");
     ensure!(moved.iter().all(|diag| diag.ends_with("spare of its pool takes over")), "{moved:?}");

@@ -1,7 +1,7 @@
-//! Parsers of what others wrote, fed with what is almost right: none may panic, none may take
-//! longer than its input warrants, and what it accepts has to make sense.
+//! Fuzz tests for the parsers of untrusted input. With nearly valid input, no parser may panic or
+//! take disproportionately long, and whatever it accepts must be consistent.
 //!
-//! `make fuzz` goes on for longer.
+//! `make fuzz` runs them for longer.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -29,7 +29,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
 #[test]
-fn fuzz_policies_of_mta_sts() {
+fn fuzz_mta_sts_policies() {
     let good = [
         "version: STSv1\nmode: enforce\nmx: mail.example.com\nmx: *.example.net\nmax_age: 604800\n",
         "version: STSv1\r\nmode: testing\r\nmx: a.b\r\nmax_age: 1\r\nx-y: z\r\n",
@@ -62,7 +62,7 @@ fn fuzz_policies_of_mta_sts() {
         assert_eq!(Policy::parse(&written).as_ref(), Ok(&policy), "{written}");
         for pattern in &policy.mx {
             let host = pattern.to_string().replacen("*.", "host.", 1);
-            // A name may have no room for another label.
+            // A name may already be too long for another label.
             assert!(policy.matches(&host) || host.len() > 253, "{host} in {written}");
             assert!(!pattern.matches(&format!("a.b.{host}")), "{host} in {written}");
         }
@@ -91,14 +91,15 @@ fn fuzz_addresses() {
         for address in read.into_iter().filter_map(Result::ok) {
             let written = address.to_string();
             assert_eq!(Address::parse(&written).as_ref(), Ok(&address), "{written:?}");
-            // It is written into a command: nothing in it may end the line or the path.
+            // The address is written into an SMTP command, so nothing in it may end the line or the
+            // path.
             let sent = address.standard();
             assert!(!sent.contains(char::is_control), "{sent:?}");
             let path = format!("<{sent}> SIZE=1");
             assert_eq!(split_path(&path), Some((&path[..sent.len() + 2], " SIZE=1")));
             let has_odd_dots = format!(".{}.", address.standard_local()).contains("..");
             assert!(sent.starts_with('"') || !has_odd_dots, "{sent:?}");
-            // Its forms name one mailbox.
+            // The quoted and unquoted forms denote the same mailbox.
             for same in [sent, address.unquoted()] {
                 let read = Address::parse(&same).map(|same| same.mailbox());
                 assert_eq!(read, Ok(address.mailbox()), "{written:?}");
@@ -107,7 +108,7 @@ fn fuzz_addresses() {
     });
 }
 
-/// A line of `XDFN`, and behind its end the text that its values go into.
+/// The input is an `XDFN` line, followed by the template that its values are substituted into.
 #[test]
 fn fuzz_mail_merge() {
     let good = [
@@ -117,7 +118,7 @@ fn fuzz_mail_merge() {
     let good = good.map(|text| text.as_bytes().to_vec());
     let words =
         ["XDFN ", "\"", "\\", " ", "=", "[", "]", "[[]", "[a]", "*", "*parts=", "1-3", ",", "\r\n"];
-    let config = Config::from_text("host-name mx.example\n").expect("it is one line");
+    let config = Config::from_text("host-name mx.example\n").expect("the configuration is valid");
     let settings = config.source([192, 0, 2, 1].into(), None, None);
     let Ok(Command::Mail(mail)) = Command::parse(b"MAIL FROM:<a@b.example>") else { panic!() };
     let Ok(Command::Rcpt(rcpt)) = Command::parse(b"RCPT TO:<c@d.example>") else { panic!() };
@@ -125,7 +126,7 @@ fn fuzz_mail_merge() {
         let end = input.windows(2).position(|two| two == b"\r\n").unwrap_or(input.len());
         let (line, text) = (&input[..end], input.get(end + 2..).unwrap_or_default());
         let Some(Ok(MergeCommand::Define(variables))) = MergeCommand::parse(line) else { return };
-        // They are written into headers: nothing in them may end a line.
+        // The values are written into headers, so they must not contain line breaks.
         assert!(variables.iter().all(|(_, value)| !value.contains(char::is_control)));
         let one = Personal { rcpt: rcpt.clone(), sender: mail.path.clone(), variables };
         let batch = Batch {
@@ -153,7 +154,7 @@ fn fuzz_mail_merge() {
 }
 
 #[test]
-fn fuzz_records_of_mta_sts_and_tls_reports() {
+fn fuzz_mta_sts_and_tlsrpt_records() {
     let good = [
         "v=STSv1; id=20160831085700Z;",
         "v=TLSRPTv1;rua=mailto:reports@example.com,https://r.example.com:8443/v1?x=1",
@@ -191,9 +192,9 @@ fn fuzz_records_of_mta_sts_and_tls_reports() {
     });
 }
 
-/// A policy that domains include again and again, and that names hosts which are all there.
+/// Every TXT query returns the fuzzed policy, so includes recurse, and every host exists.
 #[test]
-fn fuzz_policies_of_spf() {
+fn fuzz_spf_policies() {
     let good = [
         "v=spf1 ip4:192.0.2.0/24 ip6:2001:db8::/32 a mx/24//64 ptr ~all",
         "v=spf1 include:_spf.%{d2} exists:%{ir}.%{v}._spf.%{o} ?a:%{H}.example -all",
@@ -237,7 +238,7 @@ fn fuzz_policies_of_spf() {
         let text = String::from_utf8_lossy(input).into_owned();
         let facts = Facts::new([192, 0, 2, 1].into(), "helo.example", &mail.path);
         let (mut check, mut step) = Check::begin(facts, 2);
-        // Ten terms, each with ten hosts, and the policy itself.
+        // The query limit: ten terms with ten hosts each, plus the policy itself.
         for _ in 0..=120 {
             let answer = match step {
                 Step::Done(_) => return,
@@ -252,13 +253,13 @@ fn fuzz_policies_of_spf() {
             };
             step = check.answer(answer);
         }
-        panic!("it asks without end");
+        panic!("the SPF check exceeds its DNS query limit");
     });
 }
 
-/// The header of a message, and behind its first blank line the record of the key.
+/// The input is a message header, followed after the first blank line by the key's DNS record.
 #[test]
-fn fuzz_signatures_of_dkim() {
+fn fuzz_dkim_signatures() {
     let good = [
         "DKIM-Signature: v=1; a=rsa-sha256; c=relaxed/simple; d=a.example; s=x; i=@b.a.example;\r\n \
          t=1; x=9999999999; l=2; q=dns/txt; h=from : to : from; bh=AAAA;\r\n b=AAAA\r\n\
@@ -276,7 +277,7 @@ fn fuzz_signatures_of_dkim() {
         let found = dkim::signatures(&headers).into_iter().map(|one| (one, keys()));
         let found: Vec<_> = found.collect();
         for (signature, _) in &found {
-            // They stand in a question to the DNS and in a header.
+            // The selector and domain are used in a DNS query and in a header.
             let name = signature.record_name().unwrap_or_default();
             assert!(name.bytes().all(|byte| byte.is_ascii_graphic()), "{name:?}");
         }
@@ -350,9 +351,9 @@ fn fuzz_tls_reports() {
     });
 }
 
-const KEPT: &str = "the reports are kept with the code that reads them";
+const KEPT: &str = "the report fixtures are readable";
 
-/// Reports as other servers write them.
+/// Sample bounces and complaints from other servers.
 fn bounces_and_complaints() -> Vec<Vec<u8>> {
     let directory =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/src/message/report/fixtures");
@@ -450,13 +451,14 @@ fn fuzz_cipher_lists() {
     feed("ciphers", Feed { good: &good, words: &words }, |input| {
         let text = String::from_utf8_lossy(input);
         for selection in [cipher::select(&text), cipher::select_tls13(Some(&text))] {
-            // A list that selects nothing must be refused, or it would be widened.
+            // A list that selects no cipher must be rejected, or it would fall back to a wider set.
             assert!(selection.is_err() || !selection.unwrap().suites.is_empty(), "{text:?}");
         }
     });
 }
 
-/// A certificate with its key: in clear, and in two encrypted forms with the password `secret`.
+/// A certificate with its key: unencrypted, and in two encrypted formats with the password
+/// `secret`.
 const KEYS: &[&[u8]] = &[
     include_bytes!("../fuzz/plain.pem"),
     include_bytes!("../fuzz/pkcs8-encrypted.pem"),

@@ -1,4 +1,5 @@
-//! Ten thousand malformed sessions leave memory flat and the node serving.
+//! Tests that hostile clients, including ten thousand malformed sessions, neither grow memory nor
+//! stop the node from serving.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,7 +18,7 @@ const PARALLEL: usize = 32;
 /// Growth allowed after the warm-up; a leak of 8 KiB per session would be 68 MiB.
 const GROWTH_MAX_BYTES: u64 = 48 * 1024 * 1024;
 
-/// A small generator: the same sessions in every run.
+/// A small deterministic xorshift generator, so that every run has the same sessions.
 struct Random(u64);
 
 impl Random {
@@ -58,7 +59,7 @@ async fn attack(address: SocketAddr, seed: u64) -> Result<()> {
     let bytes = malformed(&mut random);
     let half = bytes.len() / 2;
     let session = async {
-        // The server may hang up at any point; that is its right.
+        // Write errors are ignored, because the server may close the connection at any point.
         let _ = stream.write_all(&bytes[..half]).await;
         let _ = stream.write_all(&bytes[half..]).await;
         let mut reply = [0; 4096];
@@ -68,7 +69,7 @@ async fn attack(address: SocketAddr, seed: u64) -> Result<()> {
             }
         }
     };
-    // Half of the clients hang up at once, the others linger until the server answers.
+    // Some clients disconnect at once, and the others stay until the server replies.
     let _ = tokio::time::timeout(Duration::from_millis(200), session).await;
     Ok(())
 }
@@ -76,7 +77,7 @@ async fn attack(address: SocketAddr, seed: u64) -> Result<()> {
 fn resident_bytes(pid: u32) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).context("no VmRSS")?;
-    let kib: u64 = line.split_whitespace().nth(1).context("no figure")?.parse()?;
+    let kib: u64 = line.split_whitespace().nth(1).context("VmRSS has no value")?.parse()?;
     Ok(kib * 1024)
 }
 
@@ -95,7 +96,7 @@ async fn attacks(address: SocketAddr, seeds: std::ops::Range<usize>) -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn handshakes_that_never_begin_keep_nobody_from_theirs() -> Result<()> {
+async fn stalled_tls_handshakes_do_not_block_other_clients() -> Result<()> {
     let directory = TempDir::new()?;
     let certificate = directory.path().join("server.pem");
     let authority = Authority::new("test")?;
@@ -127,8 +128,8 @@ async fn handshakes_that_never_begin_keep_nobody_from_theirs() -> Result<()> {
         session.ehlo().await?;
         Client::connect_tls(encrypted, "localhost", trusting).await
     };
-    // Well below the time after which the node hangs up on the others.
-    tokio::time::timeout(Duration::from_secs(15), started).await.context("no turn")??;
+    // Well below the timeout after which the node disconnects the stalled clients.
+    tokio::time::timeout(Duration::from_secs(15), started).await.context("the handshake was starved by the stalled clients")??;
     drop((waiting, silent));
     node.stop().await
 }
@@ -145,7 +146,7 @@ async fn malformed_sessions_leave_memory_flat_and_the_node_serving() -> Result<(
         certificate.display()
     );
     let node = Node::start(directory.path(), &config).await?;
-    let (address, pid) = (node.listeners[0], node.pid().context("the node has ended")?);
+    let (address, pid) = (node.listeners[0], node.pid().context("the node has exited")?);
 
     attacks(address, 0..WARM_UP).await?;
     let before = resident_bytes(pid)?;

@@ -1,5 +1,5 @@
-//! Mail from strangers: who may send it by SPF and reverse DNS, and who has signed it. Signatures are
-//! made by dkimpy.
+//! Tests of the checks on mail from untrusted clients: SPF, reverse DNS and DKIM. The signatures
+//! are made by dkimpy.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -13,13 +13,13 @@ use convoy_tests::node::Node;
 use convoy_tests::sink::{Behaviour, Received, Sink, Tls};
 use tempfile::TempDir;
 
-/// Its policy allows this client, and its name leads back to it.
+/// A client that the SPF policy allows and that has forward-confirmed reverse DNS.
 const KNOWN: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
-/// Nobody has heard of this one.
+/// A client that appears in no SPF policy and has no reverse DNS.
 const STRANGER: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
-/// This one is looked at and never refused.
+/// A client that is checked but never rejected.
 const TOLERATED: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
-/// This one is not looked at.
+/// A client that is exempt from the checks.
 const OWN: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
 
 const CONFIG: &str = "smtp-listener 127.0.0.1:0 proxy-protocol=yes\n\
@@ -31,7 +31,8 @@ const CONFIG: &str = "smtp-listener 127.0.0.1:0 proxy-protocol=yes\n\
     <source 10.0.0.0/8>\n check-spf-inbound no\n check-iprev-inbound no\n \
     check-dkim-inbound no\n</source>\n";
 
-/// A node that asks a name server which knows the keys of `workshop`, too, and hands on all mail.
+/// Starts a node that relays all mail to `sink`, with a name server that also publishes the DKIM
+/// keys.
 async fn node(directory: &Path, sink: &Sink, workshop: &Workshop) -> Result<Node> {
     let mut zone = HashMap::from([
         ("good.test", Entry::Text("v=spf1 ip4:192.0.2.0/24 -all")),
@@ -50,7 +51,7 @@ async fn node(directory: &Path, sink: &Sink, workshop: &Workshop) -> Result<Node
     Node::start(directory, &format!("name-server {names}\n{CONFIG}{route}")).await
 }
 
-/// The reply to `MAIL` if that is refused, else the one to the message.
+/// Returns the reply to `MAIL` if it is a rejection, and otherwise the reply to the message.
 async fn send(node: &Node, client: Ipv4Addr, from: &str, text: &str) -> Result<Reply> {
     let mut session = Client::connect_for(node.listeners[0], client).await?;
     session.ehlo().await?;
@@ -64,7 +65,7 @@ async fn send(node: &Node, client: Ipv4Addr, from: &str, text: &str) -> Result<R
     session.message(from, &["u@to.test"], text).await
 }
 
-/// The header with every field in one line.
+/// The message header with all fields unfolded.
 fn header(message: &Received) -> Result<String> {
     let text = String::from_utf8_lossy(&message.data).into_owned();
     let (header, _) = text.split_once("\r\n\r\n").context("no header")?;
@@ -72,7 +73,7 @@ fn header(message: &Received) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_dns_says_who_may_send() -> Result<()> {
+async fn spf_and_reverse_dns_are_checked_and_recorded() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let node = node(directory.path(), &sink, &Workshop::new()?).await?;
@@ -123,14 +124,14 @@ async fn the_dns_says_who_may_send() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn signatures_of_others_are_verified() -> Result<()> {
+async fn inbound_dkim_signatures_are_verified() -> Result<()> {
     let mut workshop = Workshop::new()?;
     workshop.key("short", "shop.test", "rsa:1024").await?;
     workshop.key("new", "shop.test", "ed25519").await?;
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let node = node(directory.path(), &sink, &workshop).await?;
-    // The second one is hashed on another thread.
+    // The second body is large enough to be hashed on another thread.
     let bodies = ["hello  you \r\n.dot\r\n\r\n\r\n".to_owned(), "many words \r\n".repeat(40_000)];
     let mut sent = 0;
     for body in &bodies {
@@ -141,7 +142,7 @@ async fn signatures_of_others_are_verified() -> Result<()> {
         for (text, new, short) in [
             (twice.clone(), "pass", "pass"),
             (twice.replace("Subject: a", "Subject: A"), "fail", "fail"),
-            // The relaxed form does not mind.
+            // Relaxed canonicalization tolerates this change.
             (twice.replace("Subject: a\r\n  b", "subject: a b"), "pass", "fail"),
             (format!("{twice}more\r\n"), "fail", "fail"),
             (twice.replace("s=new;", "s=gone;"), "permerror", "pass"),

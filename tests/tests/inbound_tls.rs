@@ -1,5 +1,5 @@
-//! TLS towards clients in a real node: which certificate is shown, how it is replaced, what is
-//! asked of clients, and what judges that others wrote say of it.
+//! Tests of inbound TLS on a real node: certificate selection and replacement, client certificate
+//! requirements, and the findings of third-party scanners.
 
 use std::path::Path;
 use std::time::Duration;
@@ -15,23 +15,24 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Options of a node that takes mail from everybody.
+/// The configuration of a node that accepts mail from any client.
 const OPEN: &str = "<source 0/0>\n allow-starttls yes\n always-allow-relaying yes\n log-tls yes\n\
     </source>\n<domain *>\n type discard\n</domain>\n";
 
-/// Runs `openssl s_client` over STARTTLS until the handshake is done; whether it was, and what
-/// was said.
+/// Runs `openssl s_client` with STARTTLS through the handshake. Returns whether it succeeded, and
+/// the output.
 async fn s_client(node: &Node, options: &str) -> Result<(bool, String)> {
     let address = node.listeners[0].to_string();
     let mut arguments = vec!["s_client", "-connect", &address, "-starttls", "smtp"];
     arguments.extend(options.split(' ').filter(|word| !word.is_empty()));
     let (_, said) = try_run("openssl", &arguments).await?;
-    // A server that refuses this client may say so after the handshake of TLS 1.3.
+    // With TLS 1.3, a server that rejects the client may send its alert after the handshake.
     let good = said.contains("Verify return code") && !said.contains("alert");
     Ok((good && !said.contains("Cipher is (NONE)"), said))
 }
 
-/// The same with what the shell command `says` prints as the client's part; all that was said.
+/// Runs `openssl s_client` with STARTTLS, feeding it the output of the shell command `says`, and
+/// returns its output.
 async fn talk(node: &Node, says: &str, options: &str) -> Result<String> {
     let address = node.listeners[0];
     let line = format!(
@@ -44,13 +45,13 @@ fn subject(said: &str) -> &str {
     said.lines().find_map(|line| line.strip_prefix("subject=")).unwrap_or_default()
 }
 
-/// The certificates of the only node, as `mtactl cert show` tells them.
+/// The node's certificates as reported by `mtactl cert show`.
 async fn shown(node: &Node) -> Result<Value> {
     Ok(node.json(&["cert", "show"]).await?["node"][0].clone())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_chooses_the_certificate_and_a_new_file_replaces_it() -> Result<()> {
+async fn sni_selects_the_certificate_and_a_changed_file_is_reloaded() -> Result<()> {
     let directory = TempDir::new()?;
     let at = |name: &str| directory.path().join(name);
     let authority = Authority::new("test")?;
@@ -83,9 +84,10 @@ async fn a_name_chooses_the_certificate_and_a_new_file_replaces_it() -> Result<(
     let mut old = old.starttls("two.example", config).await?;
     old.ehlo().await?;
 
-    // Half a certificate: the old one stays, and everybody is told.
+    // A truncated certificate file: the old certificate stays in use, and both the status and the
+    // log report the error.
     std::fs::write(at("two.crt"), &two.certificate_pem[..300])?;
-    eventually("the refusal", async || {
+    eventually("the file to be rejected", async || {
         let refused = shown(&node).await.ok()?["refused"].as_str()?.to_owned();
         refused.contains("two.crt").then_some(())
     })
@@ -94,7 +96,7 @@ async fn a_name_chooses_the_certificate_and_a_new_file_replaces_it() -> Result<(
     let (good, said) = s_client(&node, "-servername two.example").await?;
     ensure!(good && subject(&said) == "CN = two.example", "{said}");
 
-    // Then a new one whose key comes last.
+    // Then a new certificate, whose key is written last.
     let three = authority.issue(&["three.example"])?;
     std::fs::write(at("two.crt"), &three.certificate_pem)?;
     private(&at("new.key"), &three.key_pem)?;
@@ -108,7 +110,7 @@ async fn a_name_chooses_the_certificate_and_a_new_file_replaces_it() -> Result<(
     ensure!(own["refused"] == "", "{own}");
     ensure!(own["certificate"][1]["names"][0] == "three.example", "{own}");
     ensure!(own["certificate"][1]["uses"][0].as_str().is_some_and(|u| u.ends_with(" by name")));
-    // The session of before goes on.
+    // The session opened earlier is not affected.
     ensure!(old.message("a@b.example", &["c@d.example"], "x").await?.code == 250);
 
     let page = node.ask_health("/metrics").await?;
@@ -123,7 +125,7 @@ async fn a_name_chooses_the_certificate_and_a_new_file_replaces_it() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reloading_certificates_by_hand_says_what_is_wrong() -> Result<()> {
+async fn cert_reload_reports_errors() -> Result<()> {
     let directory = TempDir::new()?;
     let path = directory.path().join("one.pem");
     let authority = Authority::new("test")?;
@@ -136,19 +138,19 @@ async fn reloading_certificates_by_hand_says_what_is_wrong() -> Result<()> {
     let said = node.mtactl(&["cert", "reload"]).await?;
     ensure!(said.contains("n1: in use"), "{said}");
     std::fs::remove_file(&path)?;
-    let Err(refused) = node.mtactl(&["cert", "reload"]).await else { bail!("not refused") };
+    let Err(refused) = node.mtactl(&["cert", "reload"]).await else { bail!("the reload did not fail") };
     let refused = refused.to_string();
     ensure!(refused.contains("the old ones stay") && refused.contains("one.pem"), "{refused}");
     let (good, said) = s_client(&node, "").await?;
     ensure!(good && subject(&said) == "CN = mta.example", "{said}");
-    // Back again, even what is the same is read.
+    // Once the file is back, a reload reads it, even with the same name as before.
     authority.issue(&["mta.example"])?.write(&path)?;
     node.mtactl(&["cert", "reload"]).await?;
     ensure!(shown(&node).await?["refused"] == "");
     node.stop().await
 }
 
-/// What the server says to these bytes, sent in two pieces after the answer to EHLO, until it
+/// Sends two pieces of input after the EHLO reply, and returns all that the server sends until it
 /// closes the connection.
 async fn answer(node: &Node, first: &[u8], second: &[u8]) -> Result<String> {
     let mut stream = TcpStream::connect(node.listeners[0]).await?;
@@ -166,19 +168,19 @@ async fn answer(node: &Node, first: &[u8], second: &[u8]) -> Result<String> {
     said.clear();
     stream.write_all(first).await?;
     if first.ends_with(b"STARTTLS\r\n") {
-        ensure!(stream.read_buf(&mut said).await? > 0, "no answer to STARTTLS");
+        ensure!(stream.read_buf(&mut said).await? > 0, "no reply to STARTTLS");
     }
-    // The server may have hung up already.
+    // The server may already have closed the connection.
     let _ = stream.write_all(second).await;
     let mut rest = Vec::new();
-    // A reset is a close, too.
+    // A reset also counts as a close.
     let _ = timeout(Duration::from_secs(30), stream.read_to_end(&mut rest)).await?;
     said.extend_from_slice(&rest);
     Ok(String::from_utf8_lossy(&said).into_owned())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_sent_in_clear_after_starttls_is_obeyed() -> Result<()> {
+async fn plaintext_commands_injected_after_starttls_are_not_executed() -> Result<()> {
     let directory = TempDir::new()?;
     let path = directory.path().join("one.pem");
     Authority::new("test")?.issue(&["mta.example"])?.write(&path)?;
@@ -193,7 +195,7 @@ async fn nothing_sent_in_clear_after_starttls_is_obeyed() -> Result<()> {
         let (ready, refused) =
             (said.starts_with("220 2.0.0 ready"), said.starts_with("501 5.5.2 STARTTLS must be"));
         ensure!(ready || refused, "cut at {at}: {said:?}");
-        // At most an alert of TLS follows.
+        // At most a TLS alert may follow.
         let (_, rest) = said.split_once("\r\n").with_context(|| said.clone())?;
         ensure!(rest.is_empty() || rest.starts_with('\u{15}'), "cut at {at}: {said:?}");
         ensure!(!said.contains("250 "), "cut at {at}: {said:?}");
@@ -208,7 +210,7 @@ fn private(path: &Path, text: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_without_a_good_certificate_do_not_get_into_a_private_listener() -> Result<()> {
+async fn a_listener_that_requires_client_certificates_rejects_other_clients() -> Result<()> {
     let directory = TempDir::new()?;
     let at = |name: &str| directory.path().join(name);
     let authority = Authority::new("test")?;
@@ -228,7 +230,7 @@ async fn clients_without_a_good_certificate_do_not_get_into_a_private_listener()
         (String::new(), false),
     ] {
         for version in ["-tls1_2", "-tls1_3"] {
-            // In TLS 1.3 the refusal comes after the client's handshake.
+            // In TLS 1.3 the rejection arrives after the client has finished its handshake.
             let options = format!("{version} -ign_eof {options}");
             let said = talk(&node, "printf 'quit\\r\\n'", &options).await?;
             ensure!(said.contains("\n221 ") == expected, "{options}: {said}");
@@ -241,7 +243,7 @@ async fn clients_without_a_good_certificate_do_not_get_into_a_private_listener()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn openssl_gets_what_is_offered_and_nothing_else() -> Result<()> {
+async fn openssl_negotiates_only_the_offered_protocols_and_ciphers() -> Result<()> {
     let directory = TempDir::new()?;
     let node = judged(directory.path()).await?;
     for (options, expected) in [
@@ -273,14 +275,14 @@ async fn openssl_gets_what_is_offered_and_nothing_else() -> Result<()> {
     ] {
         let (good, said) = s_client(&node, options).await?;
         ensure!(!good, "{options}: {said}");
-        // Some builds of OpenSSL lack old ciphers and do not even connect.
+        // Some OpenSSL builds lack old ciphers and do not even connect.
         unoffered += u32::from(said.contains("no cipher match"));
     }
-    // Nothing comes of renegotiation.
+    // Renegotiation must not succeed.
     let said = talk(&node, "(printf 'R\\n'; sleep 1)", "-tls1_2").await?;
     let (before, after) = said.split_once("RENEGOTIATING").with_context(|| said.clone())?;
     ensure!(before.contains("depth=0") && !after.contains("depth="), "{said}");
-    // All of it was counted.
+    // The metrics must have counted all these handshakes.
     let page = node.ask_health("/metrics").await?;
     let no_cipher = format!("failures_total{{kind=\"no common cipher\"}} {}", 6 - unoffered);
     for line in [
@@ -296,8 +298,8 @@ async fn openssl_gets_what_is_offered_and_nothing_else() -> Result<()> {
     node.stop().await
 }
 
-/// A node with a certificate of each kind from an authority that publishes revocations, STARTTLS
-/// on the first listener and implicit TLS on the second.
+/// Starts a node with an RSA and an ECDSA certificate that name a CRL distribution point. The first
+/// listener uses STARTTLS and the second implicit TLS.
 async fn judged(directory: &Path) -> Result<Node> {
     let here = directory.display();
     let openssl = async |line: String| -> Result<()> {
@@ -336,11 +338,11 @@ async fn judged(directory: &Path) -> Result<Node> {
     Node::start(directory, &config).await
 }
 
-/// How the server is spoken to, as sslyze and testssl are told.
+/// The sslyze and testssl arguments for STARTTLS and for implicit TLS.
 const WAYS: [&[&str]; 2] = [&["--starttls=smtp"], &[]];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sslyze_finds_the_intermediate_configuration_of_mozilla() -> Result<()> {
+async fn sslyze_confirms_the_mozilla_intermediate_configuration() -> Result<()> {
     let directory = TempDir::new()?;
     let node = judged(directory.path()).await?;
     let authority = format!("--certinfo_ca_file={}/ca.crt", directory.path().display());
@@ -358,42 +360,42 @@ async fn sslyze_finds_the_intermediate_configuration_of_mozilla() -> Result<()> 
     node.stop().await
 }
 
-/// The authority is the test's own: the public stores do not know it.
+/// Whether a line is about the public trust stores, which do not contain the test's own CA.
 fn is_about_public_trust(line: &str) -> bool {
     ["CA Store", "Symantec", "Verified Chain", "Chain Contains Anchor"]
         .iter()
         .any(|topic| line.contains(topic))
 }
 
-/// The testssl.sh that the following is about: `make test` unpacks it.
+/// The testssl.sh version that the exceptions below apply to. `make test` unpacks it.
 const TESTSSL_VERSION: &str = "3.2.";
 
-/// What testssl.sh says beyond OK and INFO though nothing is wrong with the server: what it is about,
-/// how the text begins, and why it does not count.
+/// Known false positives of testssl.sh: the finding's id, the start of its text, and why it is
+/// ignored.
 const NO_FINDING: [(&str, &str, &str); 5] = [
-    ("engine_problem", "No engine or GOST support", "about its own openssl"),
-    ("DNS_CAArecord", "--", "about the DNS of localhost, which no authority is asked for"),
+    ("engine_problem", "No engine or GOST support", "concerns the scanner's own openssl"),
+    ("DNS_CAArecord", "--", "concerns the DNS of localhost, for which no CA issues certificates"),
     (
         "service",
         "Couldn't determine service",
-        "it looks for HTTP, and a server that speaks first is sometimes too quick for it",
+        "the scanner probes for HTTP, and a server that speaks first sometimes replies too early",
     ),
     (
         "sessionresumption_ticket",
         "check failed because of connect problem",
-        "it hangs up after the handshake, and a ticket of TLS 1.3 comes after the handshake; \
-         `shared_tls` shows that tickets are good",
+        "the scanner disconnects after the handshake, before a TLS 1.3 ticket arrives; \
+         `shared_tls` tests that tickets work",
     ),
     (
         "sessionresumption_ticket",
         "check failed, pls report",
-        "it takes a handshake for a full one if more was read than written, and counts the replies to \
-         EHLO as read",
+        "the scanner assumes a full handshake if it read more than it wrote, and it counts the \
+         EHLO replies as read",
     ),
 ];
 
-/// The checks of testssl.sh that look at this server, without those that need another network
-/// or only wait.
+/// The testssl.sh checks to run: those that apply to this server, except those that need another
+/// network or only wait.
 const CHECKS: [&str; 15] =
     ["-p", "-s", "-f", "-P", "-S", "-H", "-I", "-Z", "-O", "-F", "-J", "-D", "-A", "-L", "-4"];
 
@@ -401,7 +403,7 @@ async fn testssl(directory: &Path, way: &[&str], port: u16) -> Result<Vec<String
     let report = directory.join(format!("{port}.json")).display().to_string();
     let authority = directory.join("ca.crt").display().to_string();
     let target = format!("localhost:{port}");
-    // It wants the protocol in a word of its own.
+    // testssl.sh expects the protocol as a separate argument.
     let way: Vec<&str> = way.iter().flat_map(|word| word.split('=')).collect();
     let options = ["--quiet", "--color", "0", "--warnings", "off", "--openssl-timeout", "5"];
     let files = ["--add-ca", &authority, "--jsonfile", &report, &target];
@@ -412,13 +414,13 @@ async fn testssl(directory: &Path, way: &[&str], port: u16) -> Result<Vec<String
     let start = [&place, "bash", &program];
     let (_, version) = try_run("env", &[&start[..], &["--version"]].concat()).await?;
     let known = version.contains(TESTSSL_VERSION);
-    ensure!(known, "another testssl.sh than {TESTSSL_VERSION}: {version}");
+    ensure!(known, "expected testssl.sh {TESTSSL_VERSION}, found: {version}");
     let words = [&start[..], &words].concat();
     let judging = try_run("env", &words);
-    let (_, said) = timeout(Duration::from_secs(300), judging).await.context("testssl hangs")??;
+    let (_, said) = timeout(Duration::from_secs(300), judging).await.context("testssl timed out")??;
     let text = std::fs::read_to_string(&report).with_context(|| said.clone())?;
     let findings: Vec<Value> = serde_json::from_str(&text).with_context(|| said.clone())?;
-    ensure!(findings.len() > 40, "little was looked at:\n{said}");
+    ensure!(findings.len() > 40, "testssl ran too few checks:\n{said}");
     let told = |finding: &Value, key: &str| finding[key].as_str().unwrap_or_default().to_owned();
     let bad = |finding: &&Value| {
         let severity = told(finding, "severity");
@@ -436,7 +438,7 @@ async fn testssl(directory: &Path, way: &[&str], port: u16) -> Result<Vec<String
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn testssl_has_nothing_to_complain_of() -> Result<()> {
+async fn testssl_reports_no_findings() -> Result<()> {
     let directory = TempDir::new()?;
     let node = judged(directory.path()).await?;
     let port = |n: usize| node.listeners[n].port();

@@ -1,5 +1,5 @@
-//! What a source does with mail that comes in: who gets none, when it leaves, and what it is given on
-//! its way.
+//! Tests of a source's options for incoming mail: suppressed recipients, scheduled delivery, and
+//! added headers.
 
 use std::path::Path;
 use std::time::Duration;
@@ -28,12 +28,12 @@ fn to<'a>(messages: &'a [Received], address: &str) -> Result<Vec<&'a Received>> 
     Ok(found)
 }
 
-/// The time as schedules and accounting files have it.
+/// Formats a time as schedules and accounting files do.
 fn written(at: Timestamp) -> String {
     at.local().strftime("%Y-%m-%d %H:%M:%S").to_string()
 }
 
-/// A node that sends everything to `sink`, and nothing to who is in the list `gone`.
+/// Starts a node that relays all mail to `sink` and suppresses the addresses in `gone`.
 async fn start(directory: &Path, sink: &Sink, gone: &str) -> Result<Node> {
     std::fs::write(directory.join("gone"), gone)?;
     std::fs::write(directory.join("headers"), "List-Owner: <mailto:list@x.example>\n")?;
@@ -46,7 +46,7 @@ async fn start(directory: &Path, sink: &Sink, gone: &str) -> Result<Node> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_says_who_gets_mail_and_when() -> Result<()> {
+async fn a_source_applies_suppression_lists_schedules_and_headers() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let node = start(directory.path(), &sink, "ann@x.example\n").await?;
@@ -54,7 +54,7 @@ async fn a_source_says_who_gets_mail_and_when() -> Result<()> {
     let begin = written(begin);
     let end = written(Timestamp::now() + Duration::from_secs(3600));
     node.give("later@x.example", &format!("X-Schedule: {begin}/{end}\n")).await?;
-    // It waits on disk, not in memory.
+    // The scheduled message must wait on disk, not in memory.
     node.kill().await?;
     let node = Node::restart(directory.path()).await?;
 
@@ -72,10 +72,10 @@ async fn a_source_says_who_gets_mail_and_when() -> Result<()> {
     }
     assert_eq!(node.row("d", all[2]).await?["jobId"], "c7-spring");
     let delivered = node.row("d", "later@x.example").await?;
-    let logged = delivered["timeLogged"].get(..begin.len()).context("a time")?;
+    let logged = delivered["timeLogged"].get(..begin.len()).context("timeLogged is too short")?;
     ensure!(logged >= begin.as_str(), "{logged} is before {begin}");
 
-    // One for each who gets the mail, and a notice for each who gets none.
+    // Expect one message per delivered recipient, and one DSN per rejected recipient.
     let messages = sink.wait_for(4).await;
     for address in [all[2], "later@x.example"] {
         let text = text(to(&messages, address)?[0]);
@@ -91,7 +91,7 @@ async fn a_source_says_who_gets_mail_and_when() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mailboxes_with_dots_out_of_place_get_their_mail() -> Result<()> {
+async fn local_parts_with_misplaced_dots_are_delivered() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let node = start(directory.path(), &sink, "\"gone..\"@x.example\n").await?;
@@ -108,7 +108,8 @@ async fn mailboxes_with_dots_out_of_place_get_their_mail() -> Result<()> {
     session.raw(b"Subject: x\r\n\r\nhello\r\n.\r\n").await?;
     session.expect(250).await?;
 
-    // Rows have addresses as the client gave them, other servers see quotes.
+    // Accounting rows keep the addresses as the client sent them, while the next server gets them
+    // quoted.
     assert_eq!(node.row("d", "b..c@x.example").await?["orig"], "a.@client.example");
     let suppressed = node.row("b", "gone..@x.example").await?;
     ensure!(suppressed["dsnDiag"].contains("suppression list \"gone\""), "{suppressed:?}");

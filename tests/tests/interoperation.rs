@@ -1,5 +1,5 @@
-//! Encrypted mail to and from mail servers that others wrote: whenever it is offered, always, with
-//! a client's certificate, and with both sides proved.
+//! TLS interoperability with third-party mail servers, in both directions: opportunistic, required,
+//! with a client certificate, and with mutual verification.
 
 use std::path::Path;
 
@@ -11,8 +11,8 @@ use convoy_tests::rows::{self, Row};
 use convoy_tests::sink::{Behaviour, Received, Sink, Tls};
 use tempfile::TempDir;
 
-/// How mail is encrypted, whether the client shows a certificate, and what a node's accounting says
-/// of mail that it sends: policy and verdict.
+/// For each mode: its name, whether the client presents a certificate, and the TLS policy and
+/// verification result in the node's accounting rows.
 const MODES: [(&str, bool, [&str; 2]); 4] = [
     ("may", false, ["may", "Untrusted"]),
     ("encrypt", false, ["encrypt", "Untrusted"]),
@@ -50,7 +50,7 @@ fn configuration(work: &Path, relay: Ports, sink: u16) -> String {
         domain("encrypt", insists, "require-starttls yes"),
         domain("certificate", demands, &format!("require-starttls yes; {certificate}")),
         domain("mutual", demands, &format!("require-starttls yes; {certificate}; {ours}")),
-        // What must not work.
+        // These two must fail.
         domain("nothing", demands, "require-starttls yes"),
         domain("wrong", offers, &format!("require-starttls yes; {wrong}")),
     ];
@@ -86,10 +86,10 @@ impl Site {
     }
 
     fn logs(&self) -> String {
-        format!("the node says:\n{}\n{:?} says:\n{}", self.node.log(), self.make, self.relay.log())
+        format!("the node's log:\n{}\nthe log of {:?}:\n{}", self.node.log(), self.make, self.relay.log())
     }
 
-    /// The message for this address, once it has come to the sink.
+    /// Waits until the message for this address reaches the sink, and returns it.
     async fn received(&self, to: &str) -> Result<Received> {
         let named = format!("<{to}>");
         let is_it = |message: &Received| message.recipients.iter().any(|to| to.contains(&named));
@@ -97,7 +97,7 @@ impl Site {
         eventually(to, found).await.with_context(|| self.logs())
     }
 
-    /// The first row for mail to a domain, and of a kind that begins so.
+    /// Waits for the first row for this domain whose type starts with `kind`.
     async fn row(&self, kind: &str, domain: &str) -> Result<Row> {
         let wanted = |row: &Row| row["type"].starts_with(kind) && row["queue"].starts_with(domain);
         let found = async || {
@@ -114,17 +114,17 @@ async fn send(port: u16, to: &str) -> Result<u16> {
     Ok(session.message("sender@client.example", &[to], &text).await?.code)
 }
 
-/// What a `Received` field and those before it say.
+/// The message with its header fields unfolded.
 fn unfolded(message: &Received) -> String {
     String::from_utf8_lossy(&message.data).replace("\r\n\t", " ").replace("\r\n ", " ")
 }
 
-/// The bytes of the message came through unchanged.
+/// Whether the body arrived unchanged.
 fn is_whole(message: &Received) -> bool {
     message.data.ends_with(format!("\r\n\r\n{}", BODY.replace('\n', "\r\n")).as_bytes())
 }
 
-/// Mail to the relay, from the node.
+/// Checks mail from the node to the relay.
 async fn goes_out(site: &Site) -> Result<()> {
     let port = site.node.listeners[0].port();
     for (mode, shows, [policy, verdict]) in MODES {
@@ -147,7 +147,7 @@ async fn goes_out(site: &Site) -> Result<()> {
     Ok(())
 }
 
-/// Mail from the relay, by way of the node.
+/// Checks mail from the relay through the node.
 async fn comes_in(site: &Site) -> Result<()> {
     for (mode, shows, _) in MODES {
         let to = format!("user@{mode}.in.test");
@@ -160,10 +160,11 @@ async fn comes_in(site: &Site) -> Result<()> {
         ensure!(own.contains("client certificate verified") == shows, "{to}: {own}");
         ensure!(is_whole(&message), "{to}: {text}");
     }
-    // Last, since it may leave the node alone then: it is to find the node's certificate wanting.
+    // The relay must reject the node's certificate. This comes last, because the relay may skip the
+    // node afterwards.
     if send(site.relay_port, "user@wrong.in.test").await? == 250 {
         let refused = async || site.relay.log().contains(site.make.refusal()).then_some(());
-        eventually("the refusal", refused).await.with_context(|| site.logs())?;
+        eventually("the relay to reject the certificate", refused).await.with_context(|| site.logs())?;
     }
     Ok(())
 }
@@ -176,7 +177,7 @@ async fn interoperates(make: Make) -> Result<()> {
     goes_out(&site).await?;
     comes_in(&site).await?;
     if site.sink.messages().len() != 2 * MODES.len() {
-        bail!("more has come than was sent: {}", site.logs());
+        bail!("more messages arrived than were sent: {}", site.logs());
     }
     site.relay.stop().await?;
     site.node.stop().await

@@ -1,4 +1,5 @@
-//! Load source, receivers and checker on a single node: a kill under load breaks no law.
+//! Tests the load generator, the receivers and the invariant checker on a single node: a kill under
+//! load violates no invariant.
 
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ fn targets() -> Vec<Target> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_killed_under_load_keeps_the_laws() -> Result<()> {
+async fn a_node_killed_under_load_maintains_the_invariants() -> Result<()> {
     let directory = TempDir::new()?;
     let place = Place::loopback();
     let setting = Setting::new(1, place, directory.path().to_owned(), targets());
@@ -47,13 +48,13 @@ async fn a_node_killed_under_load_keeps_the_laws() -> Result<()> {
     trial.cluster.restart(0).await?;
     let sent = source.finish().await;
     let missing = trial.settle(&sent, Duration::from_secs(60)).await;
-    ensure!(missing.is_empty(), "not dealt with: {missing:?}\n{}", trial.cluster.logs());
+    ensure!(missing.is_empty(), "recipients without a final result: {missing:?}\n{}", trial.cluster.logs());
 
     let judgement = judge(&trial.history(sent).await?, Tolerance::default());
     let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();
     ensure!(broken.is_empty(), "{}\n{:?}", broken.join("\n"), judgement.figures);
     let figures = &judgement.figures;
     ensure!(figures.accepted > 300 && figures.bounced > 10, "{figures:?}");
-    ensure!(figures.peaks[0].most > 1, "the limit was not tried: {figures:?}");
+    ensure!(figures.peaks[0].most > 1, "the connection limit was not exercised: {figures:?}");
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! A real load balancer before nodes: HAProxy names clients by the PROXY protocol, and asks the
-//! nodes which of them accept mail.
+//! Tests with a real load balancer: HAProxy passes client addresses with the PROXY protocol, and
+//! uses the nodes' health checks.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -17,14 +17,14 @@ const BASE: &str = "health-listener 127.0.0.1:0\n\
     <domain *>\n type discard\n</domain>\n";
 
 async fn received(node: &Node, count: usize) -> Result<Vec<Row>> {
-    let rows = eventually("rows of receptions", async || {
+    let rows = eventually("the `r` accounting rows", async || {
         let rows = rows::read(&node.directory, "received").ok()?;
         (rows.len() >= count).then_some(rows)
     });
     rows.await.with_context(|| node.log())
 }
 
-/// An address of HAProxy; the nodes are told of it as of what clients connected to.
+/// A frontend address for HAProxy, which the nodes see as the destination address.
 fn front() -> Result<SocketAddr> {
     Ok(SocketAddr::from(([127, 0, 0, 3], free_port()?)))
 }
@@ -40,7 +40,7 @@ async fn send(front: SocketAddr) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn haproxy_names_clients_in_clear_and_before_tls_in_both_versions() -> Result<()> {
+async fn proxy_protocol_v1_and_v2_work_with_starttls_and_implicit_tls() -> Result<()> {
     let directory = TempDir::new()?;
     let certificate = directory.path().join("server.pem");
     Authority::new("test")?.issue(&["localhost"])?.write(&certificate)?;
@@ -78,7 +78,7 @@ async fn haproxy_names_clients_in_clear_and_before_tls_in_both_versions() -> Res
         let line = format!("connection from 127.0.0.2 by proxy 127.0.0.1 on {front}");
         ensure!(log.contains(&line), "no {line} in\n{log}");
     }
-    // Without the load balancer, the same client gets nowhere.
+    // The same client is rejected if it bypasses the load balancer.
     let port = clear.port().to_string();
     let (good, said) =
         try_run("swaks", &[&base[..], &["127.0.0.1", "--port", &port]].concat()).await?;
@@ -97,7 +97,7 @@ async fn balanced(directory: &Path) -> Result<Node> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drained_node_is_left_alone_by_the_load_balancer() -> Result<()> {
+async fn the_load_balancer_skips_a_drained_node() -> Result<()> {
     let directory = TempDir::new()?;
     let one = balanced(&directory.path().join("one")).await?;
     let other = balanced(&directory.path().join("other")).await?;
@@ -121,7 +121,7 @@ async fn a_drained_node_is_left_alone_by_the_load_balancer() -> Result<()> {
     let count = |node: &Node| rows::read(&node.directory, "received").map_or(0, |rows| rows.len());
     let both = async || (count(&one) + count(&other) == 4).then_some(count(&one));
     let before = eventually("rows of both nodes", both).await?;
-    ensure!((1..4).contains(&before), "{before} of 4 messages came to the first node");
+    ensure!((1..4).contains(&before), "{before} of 4 messages went to the first node");
 
     one.mtactl(&["drain"]).await?;
     let answer = one.ask_health("/health/ready").await?;

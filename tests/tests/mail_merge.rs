@@ -1,4 +1,5 @@
-//! One text, sent once, arrives as a message of its own at each recipient.
+//! Tests of mail merge: a template is submitted once, and each recipient gets a personalized
+//! message.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -23,7 +24,8 @@ async fn start(directory: &Path, sink: &Sink) -> Result<Node> {
     Node::start(directory, &config).await
 }
 
-/// Everything up to the last part's text, in the way of libraries that do not wait for answers.
+/// Sends a merge up to the content of its last part, pipelined with `XACK OFF` as client libraries
+/// do.
 async fn begin(node: &Node) -> Result<Client> {
     let mut client = Client::connect(node.listeners[0]).await?;
     let offered = client.ehlo().await?;
@@ -54,7 +56,8 @@ async fn begin(node: &Node) -> Result<Client> {
 
 const LAST_PART: &[u8] = b"odd\r\n.\r\n";
 
-/// Is this what the recipient was to get? Gives its number.
+/// Checks that a message has the right content for its recipient, and returns the recipient's
+/// number.
 fn check(message: &Received) -> Result<usize> {
     let [recipient] = &message.recipients[..] else { anyhow::bail!("{:?}", message.recipients) };
     let number = recipient.strip_prefix("<u").and_then(|rest| rest.split_once('@'));
@@ -96,13 +99,13 @@ async fn every_recipient_gets_its_own_message() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_merge_whose_answer_was_lost_is_not_sent_twice() -> Result<()> {
+async fn a_merge_resubmitted_after_a_lost_reply_is_not_sent_twice() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let node = start(directory.path(), &sink).await?;
     let mut client = begin(&node).await?;
     client.raw(LAST_PART).await?;
-    // Some are stored by then. Whether all are, the client will never know.
+    // By now some messages are stored, but the client cannot know whether all are.
     sink.wait_for(1).await;
     drop(client);
     let mut client = begin(&node).await?;
@@ -113,12 +116,12 @@ async fn a_merge_whose_answer_was_lost_is_not_sent_twice() -> Result<()> {
     let rows = rows::read(directory.path(), "acct")?;
     let received = rows.iter().filter(|row| row["type"] == "r").count();
     ensure!(received == RECIPIENTS, "{received} messages were stored");
-    ensure!(sink.messages().len() == RECIPIENTS, "{} came", sink.messages().len());
+    ensure!(sink.messages().len() == RECIPIENTS, "{} messages arrived", sink.messages().len());
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_asks_for_return_paths_that_name_the_recipients() -> Result<()> {
+async fn a_client_can_request_verp() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let node = start(directory.path(), &sink).await?;

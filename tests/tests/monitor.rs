@@ -1,5 +1,5 @@
-//! The web monitor of a node through which mail goes, read by a program that is not ours, and commands
-//! that are given there.
+//! Tests of the web monitor on a node with traffic: its pages as read by an independent client, and
+//! the commands that it accepts.
 
 use std::path::Path;
 
@@ -13,9 +13,9 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// The name of a virtual MTA that would like to be an element.
+/// A virtual MTA name that attempts HTML injection.
 const HOSTILE: &str = "<img&src=x>";
-/// What a server says that would like to be a script.
+/// An SMTP reply that attempts script injection.
 const REPLY: &str = "450 4.2.0 <script>alert(1)</script> later";
 
 async fn read(port: u16, authority: Option<&Path>) -> Result<Value> {
@@ -31,7 +31,7 @@ async fn status(node: &Node) -> Result<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn programs_and_browsers_read_what_mtactl_says() -> Result<()> {
+async fn the_monitor_serves_the_same_data_as_mtactl() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered).answering("busy", REPLY)).await?;
     let (directory, port) = (TempDir::new()?, free_port()?);
     let config = format!(
@@ -70,7 +70,7 @@ async fn programs_and_browsers_read_what_mtactl_says() -> Result<()> {
     assert_eq!(found["queues"], serde_json::json!([queue]));
     assert_eq!(found["strangers"], serde_json::json!([403, 403, 403]));
 
-    // Browsers see names, and no elements that came with them.
+    // Names must appear as text, without injecting any elements.
     let links = &found["links"]["queues"].to_string();
     ensure!(links.contains(&queue), "{links}");
     let elements = found["elements"].as_array().context("no elements")?;
@@ -88,13 +88,13 @@ async fn programs_and_browsers_read_what_mtactl_says() -> Result<()> {
     node.stop().await
 }
 
-/// Is somebody listening?
+/// Whether the port accepts connections.
 async fn is_open(port: u16) -> bool {
     TcpStream::connect(("127.0.0.1", port)).await.is_ok()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reload_opens_the_monitor_by_https_and_closes_it() -> Result<()> {
+async fn a_reload_opens_and_closes_the_https_monitor() -> Result<()> {
     let (directory, port) = (TempDir::new()?, free_port()?);
     let authority = Authority::new("test")?;
     let certificate = directory.path().join("mail.pem");
@@ -107,7 +107,7 @@ async fn a_reload_opens_the_monitor_by_https_and_closes_it() -> Result<()> {
         certificate.display()
     );
     let node = Node::start(directory.path(), &config).await?;
-    ensure!(!is_open(port).await, "it is open, and nobody may read");
+    ensure!(!is_open(port).await, "the monitor is listening although no client has access");
 
     let path = directory.path().join("config");
     let before = std::fs::read_to_string(&path)?;
@@ -123,12 +123,12 @@ async fn a_reload_opens_the_monitor_by_https_and_closes_it() -> Result<()> {
 
     std::fs::write(&path, before)?;
     node.mtactl(&["reload"]).await?;
-    eventually("its end", async || (!is_open(port).await).then_some(())).await?;
+    eventually("the monitor to close", async || (!is_open(port).await).then_some(())).await?;
     node.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_shows_a_foreign_certificate_is_not_served_and_the_log_says_why() -> Result<()> {
+async fn an_untrusted_client_certificate_is_rejected_and_logged() -> Result<()> {
     let (directory, port) = (TempDir::new()?, free_port()?);
     let (ours, theirs) = (Authority::new("ours")?, Authority::new("theirs")?);
     let file = |name: &str| directory.path().join(name).display().to_string();
@@ -164,7 +164,8 @@ async fn who_shows_a_foreign_certificate_is_not_served_and_the_log_says_why() ->
     node.stop().await
 }
 
-/// The answer to a request that begins so, with a form if it posts one.
+/// Sends an HTTP request with this method and path, with `form` as its body, and returns the
+/// response.
 async fn ask(port: u16, request: &str, form: &str) -> Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
     let head = format!("Host: 127.0.0.1:{port}\r\nConnection: close\r\n");

@@ -1,5 +1,5 @@
-//! MTA-STS and TLS reports of a whole node: policies come from a web server and are kept, reports
-//! are read.
+//! Tests of MTA-STS and TLS reports on a whole node: policies are fetched from a web server and
+//! cached, and reports are parsed.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 const POLICY: &str = "version: STSv1\nmode: enforce\nmx: *.good.test\nmax_age: 604800\n";
 
-/// A domain with a policy, and the node that asks for it.
+/// A domain with an MTA-STS policy, and a node that fetches it.
 struct Trial {
     directory: TempDir,
     web: Web,
@@ -52,7 +52,7 @@ impl Trial {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_policy_is_fetched_kept_over_a_restart_and_forgotten() -> Result<()> {
+async fn a_policy_is_fetched_cached_across_a_restart_and_removed() -> Result<()> {
     let trial = Trial::new("").await?;
     let shown = trial.node.mtactl(&["sts", "show"]).await?;
     ensure!(shown == "No MTA-STS policy is kept.\n", "{shown}");
@@ -78,12 +78,12 @@ async fn a_policy_is_fetched_kept_over_a_restart_and_forgotten() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reports_that_come_are_read_without_a_node_and_nothing_is_counted_yet() -> Result<()> {
+async fn received_reports_are_shown_and_no_sessions_are_counted_initially() -> Result<()> {
     let trial = Trial::new("").await?;
     let listed = trial.node.mtactl(&["tlsrpt", "list"]).await?;
     ensure!(listed == "Nothing was counted for TLS reports.\n", "{listed}");
     let preview = trial.node.mtactl(&["tlsrpt", "preview", "good.test"]).await;
-    let preview = format!("{:#}", preview.err().context("a preview of nothing")?);
+    let preview = format!("{:#}", preview.err().context("the preview succeeded without any data")?);
     ensure!(preview.contains("nothing was counted for good.test"), "{preview}");
     let file = trial.directory.path().join("report.json");
     std::fs::write(
@@ -96,13 +96,13 @@ async fn reports_that_come_are_read_without_a_node_and_nothing_is_counted_yet() 
                           "summary": {"total-successful-session-count": 12,
                                       "total-failure-session-count": 0}}]}"#,
     )?;
-    let path = file.to_str().context("a path that is no text")?;
+    let path = file.to_str().context("the path is not UTF-8")?;
     let shown = trial.node.mtactl(&["tlsrpt", "show", path]).await?;
     ensure!(shown.contains("good.test: no-policy-found, 12 successful, 0 failed"), "{shown}");
     trial.node.stop().await
 }
 
-/// A receiving server on loopback, and the sections that let mail to `good.test` go there.
+/// A receiving server on loopback, and the configuration that routes mail for `good.test` to it.
 async fn receiver(authority: &Authority) -> Result<(Sink, String)> {
     let tls = authority.issue(&["mx.other.test"])?.server_config(None)?;
     let sink = Sink::start(Behaviour::new(Tls::Offered(tls))).await?;
@@ -117,16 +117,16 @@ async fn receiver(authority: &Authority) -> Result<(Sink, String)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_the_policy_does_not_name_gets_no_mail_and_that_is_counted() -> Result<()> {
+async fn an_mx_host_outside_the_policy_gets_no_mail_and_the_failure_is_counted() -> Result<()> {
     let (sink, sections) = receiver(&Authority::new("mail")?).await?;
     let trial = Trial::new(&sections).await?;
     trial.node.give("user@good.test", "").await?;
     let is_its = |row: &Row| row["queue"].starts_with("good.test");
-    let row = trial.node.find_row("the message is deferred", is_its).await?;
+    let row = trial.node.find_row("the message to be deferred", is_its).await?;
     ensure!(row["type"].starts_with('t') && row["dsnStatus"].starts_with("4.7."), "{row:?}");
-    ensure!(sink.messages().is_empty(), "it was delivered");
+    ensure!(sink.messages().is_empty(), "the message was delivered");
 
-    let counted = eventually("the failure is counted", async || {
+    let counted = eventually("the failure to be counted", async || {
         let listed = trial.node.json(&["tlsrpt", "list", "good.test"]).await.ok()?;
         listed["day"].get(0).cloned()
     })

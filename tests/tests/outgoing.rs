@@ -1,5 +1,5 @@
-//! What receiving servers see of a message, and which further mails its delivery causes: other senders,
-//! fewer fields, copies, notices of delay.
+//! Tests of outgoing mail: sender rewriting, header removal, BCC copies, and DSNs such as those for
+//! delays.
 
 use std::path::Path;
 
@@ -25,7 +25,7 @@ fn text(message: &Received) -> String {
     String::from_utf8_lossy(&message.data).into_owned()
 }
 
-/// Gives the node a message whose recipients want to hear of this.
+/// Submits a message whose recipients have this `NOTIFY` parameter.
 async fn send(node: &Node, to: &[&str], notify: &str) -> Result<()> {
     let mut session = Client::connect(node.listeners[0]).await?;
     session.ehlo().await?;
@@ -42,7 +42,7 @@ async fn send(node: &Node, to: &[&str], notify: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mail_goes_out_with_the_sender_and_the_fields_that_are_wanted() -> Result<()> {
+async fn senders_are_rewritten_and_headers_removed() -> Result<()> {
     let behaviour = Behaviour::new(Tls::NotOffered).answering("gone@", "550 5.1.1 no such user");
     let sink = Sink::start(behaviour).await?;
     let directory = TempDir::new()?;
@@ -92,7 +92,7 @@ async fn mail_goes_out_with_the_sender_and_the_fields_that_are_wanted() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_chooses_who_sends_its_mail_and_who_else_gets_it() -> Result<()> {
+async fn a_source_selects_the_virtual_mta_and_adds_a_bcc() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let sections = "<virtual-mta news>\n</virtual-mta>\n<virtual-mta slow>\n</virtual-mta>\n\
@@ -134,7 +134,7 @@ async fn a_source_chooses_who_sends_its_mail_and_who_else_gets_it() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bounces_come_back_to_addresses_that_name_the_recipient() -> Result<()> {
+async fn verp_default_applies_to_smtp_and_pickup() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let place = directory.path();
@@ -155,7 +155,7 @@ async fn bounces_come_back_to_addresses_that_name_the_recipient() -> Result<()> 
         let path = format!("news-{to}=x.example@client.example");
         assert_eq!(node.row("d", &format!("{to}@x.example")).await?["orig"], path);
     }
-    eventually("the file's end", async || (!place.join("in/1").exists()).then_some(())).await?;
+    eventually("the pickup file to be removed", async || (!place.join("in/1").exists()).then_some(())).await?;
     let messages = sink.wait_for(5).await;
     assert_eq!(messages.len(), 5, "{messages:?}");
     for message in &messages {
@@ -169,8 +169,8 @@ async fn bounces_come_back_to_addresses_that_name_the_recipient() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_delivery_is_copied_once_and_a_copy_never() -> Result<()> {
-    // Without DSN, the node itself has to tell of the success.
+async fn bcc_upon_delivery_copies_each_message_once_and_never_a_copy() -> Result<()> {
+    // The sink does not advertise DSN, so the node must send the success DSN itself.
     let mut behaviour = Behaviour::new(Tls::NotOffered);
     behaviour.extensions.retain(|extension| extension != "DSN");
     let sink = Sink::start(behaviour).await?;
@@ -191,7 +191,7 @@ async fn a_delivery_is_copied_once_and_a_copy_never() -> Result<()> {
     let copies = || delivered.iter().filter(|row| row["rcpt"] == "archive@copies.example");
     assert_eq!(copies().filter(|row| row["orig"].is_empty()).count(), 1, "{delivered:?}");
 
-    // Nothing of it comes again after a crash.
+    // Nothing may be sent again after a crash.
     node.kill().await?;
     let node = Node::restart(directory.path()).await?;
     send(&node, &["last@private.example"], "NEVER").await?;
@@ -214,7 +214,7 @@ async fn a_delivery_is_copied_once_and_a_copy_never() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_asks_hears_that_mail_waits_for_a_server_that_is_down() -> Result<()> {
+async fn a_delay_dsn_is_sent_only_when_requested() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let sections = "<source 127.0.0.1>\n always-allow-relaying yes\n</source>\n\
@@ -238,7 +238,7 @@ async fn who_asks_hears_that_mail_waits_for_a_server_that_is_down() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn senders_read_the_words_of_the_operator() -> Result<()> {
+async fn dsns_use_the_configured_templates() -> Result<()> {
     let behaviour = Behaviour::new(Tls::NotOffered).answering("gone@", "550 5.1.1 no such user");
     let sink = Sink::start(behaviour).await?;
     let directory = TempDir::new()?;

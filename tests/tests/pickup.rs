@@ -1,4 +1,4 @@
-//! Mail that comes in files, and mail that goes to programs.
+//! Tests of the pickup directory and of pipe delivery.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -23,7 +23,8 @@ fn to_sink(sink: &Sink) -> String {
     format!(" smtp-hosts [127.0.0.1]:{}\n retry-after 1s", sink.address.port())
 }
 
-/// Puts a file into the directory as programs should: when it is complete.
+/// Writes a file under a hidden name and then renames it, so that it appears in the pickup
+/// directory complete.
 fn drop_in(directory: &Path, name: &str, text: &str) -> Result<()> {
     let hidden = directory.join("in").join(format!(".{name}"));
     std::fs::write(&hidden, text)?;
@@ -37,7 +38,7 @@ fn names(directory: &Path) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_becomes_a_message_and_a_broken_one_is_set_aside() -> Result<()> {
+async fn pickup_files_are_submitted_and_invalid_ones_moved_aside() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let place = directory.path();
@@ -70,7 +71,7 @@ async fn a_file_becomes_a_message_and_a_broken_one_is_set_aside() -> Result<()> 
     }
     eventually("the broken file", async || names(&place.join("bad")).contains("3").then_some(()))
         .await?;
-    eventually("the end of the others", async || names(&place.join("in")).is_empty().then_some(()))
+    eventually("the other files to be removed", async || names(&place.join("in")).is_empty().then_some(()))
         .await?;
     let log = node.log();
     ensure!(log.contains("neither x-sender and x-receiver lines nor SMTP commands"), "{log}");
@@ -80,7 +81,7 @@ async fn a_file_becomes_a_message_and_a_broken_one_is_set_aside() -> Result<()> 
 const FILES: usize = 1500;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn killed_amid_many_files_no_message_is_lost_or_taken_twice() -> Result<()> {
+async fn kills_during_pickup_lose_and_duplicate_no_message() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let place = directory.path();
@@ -91,13 +92,13 @@ async fn killed_amid_many_files_no_message_is_lost_or_taken_twice() -> Result<()
     }
     let mut node = Node::start(place, &config(place, &to_sink(&sink))).await?;
     for left in [1300, 900, 500] {
-        // Some files are between the commit and their removal at any time.
+        // At any moment, some files are committed but not yet removed.
         let waiting = async {
             while names(&place.join("in")).len() > left {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(60), waiting).await.context("nothing is taken")?;
+        tokio::time::timeout(Duration::from_secs(60), waiting).await.context("no files are being picked up")?;
         node.kill().await?;
         node = Node::restart(place).await?;
     }
@@ -110,18 +111,18 @@ async fn killed_amid_many_files_no_message_is_lost_or_taken_twice() -> Result<()
         (delivered == FILES && names(&place.join("in")).is_empty()).then_some(counts)
     })
     .await
-    .with_context(|| format!("the log says:\n{}", node.log()))?;
+    .with_context(|| format!("the node's log:\n{}", node.log()))?;
     let repeated: Vec<_> = counts.iter().filter(|(_, count)| **count != 1).collect();
-    ensure!(repeated.is_empty(), "taken or delivered twice: {repeated:?}");
+    ensure!(repeated.is_empty(), "accepted or delivered twice: {repeated:?}");
     ensure!(counts.len() == 2 * FILES, "{} rows instead of {}", counts.len(), 2 * FILES);
     let came: BTreeSet<_> =
         sink.messages().into_iter().flat_map(|message| message.recipients).collect();
-    ensure!(came.len() == FILES, "only {} messages came", came.len());
+    ensure!(came.len() == FILES, "only {} messages arrived", came.len());
     node.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_gets_the_message_and_its_exit_code_decides() -> Result<()> {
+async fn pipe_delivery_passes_the_message_and_uses_the_exit_code() -> Result<()> {
     let directory = TempDir::new()?;
     let place = directory.path();
     let script = "cat > \"$0.$1\"\ncase $1 in\nlate) echo come back >&2; exit 75 ;;\n\

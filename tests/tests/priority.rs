@@ -1,4 +1,5 @@
-//! A newsletter has all connections, and a password reset does not wait for its end.
+//! Tests queue priority: while a newsletter uses all connections, a password reset does not have to
+//! wait for it to finish.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,26 +17,26 @@ const BASE: &str = "smtp-listener 127.0.0.1:0\n\
 
 const LETTERS: usize = 100;
 
-/// A server that takes a moment for each message, and remembers for whom they were, in order.
+/// A server that takes a moment for each message, and records the recipients in order of arrival.
 #[derive(Default)]
 struct Provider(Mutex<Vec<String>>);
 
 impl Provider {
     fn recipients(&self) -> Vec<String> {
-        self.0.lock().expect("no holder panics").clone()
+        self.0.lock().expect("the lock is not poisoned").clone()
     }
 
     async fn arrive(&self, count: usize, node: &Node) -> Result<()> {
         let waiting = eventually("mail at the provider", async || {
             (self.recipients().len() >= count).then_some(())
         });
-        waiting.await.with_context(|| format!("the log says:\n{}", node.log()))
+        waiting.await.with_context(|| format!("the node's log:\n{}", node.log()))
     }
 }
 
 impl Observer for Provider {
     fn arrived(&self, _: u32, message: &Received) -> (Duration, String) {
-        self.0.lock().expect("no holder panics").push(message.recipients.concat());
+        self.0.lock().expect("the lock is not poisoned").push(message.recipients.concat());
         (Duration::from_millis(50), "250 2.0.0 taken".to_owned())
     }
 }
@@ -64,11 +65,11 @@ async fn a_password_reset_overtakes_a_newsletter() -> Result<()> {
 
     provider.arrive(LETTERS + 1, &node).await?;
     let mut recipients = provider.recipients();
-    let place = recipients.iter().position(|to| to.contains("ann@")).context("no reset")?;
-    ensure!(place < LETTERS / 2, "{place} letters went before it");
+    let place = recipients.iter().position(|to| to.contains("ann@")).context("the password reset did not arrive")?;
+    ensure!(place < LETTERS / 2, "{place} newsletter messages were delivered before the password reset");
     recipients.sort();
     recipients.dedup();
-    assert_eq!(recipients.len(), LETTERS + 1, "each once");
+    assert_eq!(recipients.len(), LETTERS + 1, "each recipient must be delivered exactly once");
     drop(sink);
     node.stop().await
 }

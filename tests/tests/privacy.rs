@@ -1,4 +1,5 @@
-//! Accounting files that do not tell who recipients are, and what the log says when they are moved.
+//! Tests accounting files with hashed recipients, and the record counts that are logged when a file
+//! is moved.
 
 use anyhow::{Result, ensure};
 use convoy_tests::node::{Node, eventually};
@@ -7,7 +8,7 @@ use convoy_tests::sink::{Behaviour, Sink, Tls};
 use tempfile::TempDir;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn recipients_are_hashes_and_moved_records_are_counted() -> Result<()> {
+async fn recipients_are_hashed_and_moved_records_are_counted() -> Result<()> {
     let behaviour = Behaviour::new(Tls::NotOffered).answering("gone", "550 5.1.1 gone is unknown");
     let sink = Sink::start(behaviour).await?;
     let directory = TempDir::new()?;
@@ -25,11 +26,11 @@ async fn recipients_are_hashes_and_moved_records_are_counted() -> Result<()> {
     node.row("d", "ann@b.example").await?;
     node.give("gone@b.example", "").await?;
     node.row("b", "gone@b.example").await?;
-    // The notice about it.
+    // The DSN for the bounce.
     node.row("d", "sender@client.example").await?;
     node.mtactl(&["rotate", "acct"]).await?;
 
-    let line = eventually("the count", async || {
+    let line = eventually("the log line with the record counts", async || {
         node.log().lines().find(|line| line.contains("Moved hidden-")).map(str::to_owned)
     });
     let line = line.await?;

@@ -1,4 +1,4 @@
-//! Mail goes out through a real HAProxy, with the configuration that operators are given.
+//! Tests of outbound delivery through a real HAProxy, with the sample configuration from `deploy/`.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -18,8 +18,8 @@ const BASE: &str = "smtp-listener 127.0.0.1:0\n\
     <source 127.0.0.1>\n always-allow-relaying yes\n process-x-virtual-mta yes\n</source>\n\
     <acct-file acct.csv>\n records d, b, t, tq\n record-fields d *, dlvTlsProtocol\n</acct-file>\n";
 
-/// `deploy/haproxy/egress.cfg` on loopback: who may connect to it, from where it connects, and the
-/// port of the only server.
+/// Starts HAProxy with `deploy/haproxy/egress.cfg` adapted to loopback. `nodes` may connect to it,
+/// `clients` are its source addresses, and `port` is the only destination port.
 async fn haproxy(
     directory: &Path,
     front: SocketAddr,
@@ -29,7 +29,7 @@ async fn haproxy(
 ) -> Result<Haproxy> {
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/haproxy/egress.cfg");
     let text = std::fs::read_to_string(deploy)?;
-    let sections = text.split_once("\ndefaults\n").context("no defaults")?.1;
+    let sections = text.split_once("\ndefaults\n").context("the file has no defaults section")?.1;
     let sections = sections
         .replace("192.0.2.1:5000", &front.to_string())
         .replace("198.51.100.0/24", nodes)
@@ -45,7 +45,7 @@ fn front() -> Result<SocketAddr> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn receivers_see_the_address_of_the_proxy_and_prove_themselves_through_it() -> Result<()> {
+async fn receivers_see_the_proxy_address_and_tls_is_verified_through_the_proxy() -> Result<()> {
     let authority = Authority::new("test")?;
     let tls = authority.issue(&["mx.example"])?.server_config(None)?;
     let sink = Sink::start(Behaviour::new(Tls::Offered(tls))).await?;
@@ -95,26 +95,26 @@ async fn receivers_see_the_address_of_the_proxy_and_prove_themselves_through_it(
     node.stop().await
 }
 
-/// Who connected.
+/// Records the address of each client that connects.
 #[derive(Default)]
 struct Visitors(Mutex<Vec<IpAddr>>);
 
 impl Visitors {
     fn peers(&self) -> Vec<String> {
-        let peers = self.0.lock().expect("no holder panics");
+        let peers = self.0.lock().expect("the lock is not poisoned");
         peers.iter().map(ToString::to_string).collect()
     }
 }
 
 impl Observer for Visitors {
     fn opened(&self, peer: SocketAddr) -> Result<u32, String> {
-        self.0.lock().expect("no holder panics").push(peer.ip());
+        self.0.lock().expect("the lock is not poisoned").push(peer.ip());
         Ok(0)
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_next_proxy_takes_over_and_mail_waits_when_none_is_left() -> Result<()> {
+async fn proxies_fail_over_and_mail_waits_when_all_are_down() -> Result<()> {
     let visitors = Arc::new(Visitors::default());
     let observer = Arc::clone(&visitors) as Arc<dyn Observer>;
     let behaviour = Behaviour { observer: Some(observer), ..Behaviour::new(Tls::NotOffered) };
@@ -122,7 +122,8 @@ async fn the_next_proxy_takes_over_and_mail_waits_when_none_is_left() -> Result<
     let port = sink.address.port();
     let directory = TempDir::new()?;
     let (first, second) = (front()?, front()?);
-    // No node has the address from which the proxies should be connected to: any other will do.
+    // No node has the configured source address for connecting to the proxies, so any local address
+    // is used.
     let config = format!(
         "{BASE}smtp-source-host 192.0.2.99 node.example\nuse-proxy first,second\n\
          <proxy first>\n server {first}\n client 127.0.0.5 one.example\n</proxy>\n\
@@ -142,38 +143,38 @@ async fn the_next_proxy_takes_over_and_mail_waits_when_none_is_left() -> Result<
     }
     let mut peers = visitors.peers();
     peers.sort();
-    ensure!(peers == clients, "the addresses of a proxy take turns: {peers:?}");
+    ensure!(peers == clients, "a proxy's addresses must be used round-robin: {peers:?}");
     ensure!(node.log().contains(&format!("proxy {first} cannot be reached")), "{}", node.log());
 
-    // Nothing goes past the proxies.
+    // Mail must not bypass the proxies.
     drop(proxy);
     let gone = async || tokio::net::TcpStream::connect(second).await.err();
-    eventually("the end of the second proxy", gone).await?;
+    eventually("the second proxy to stop", gone).await?;
     node.give("b@one.example", "").await?;
     let row = node.row("t", "b@one.example").await?;
     for proxy in [first, second] {
         let reason = format!("proxy {proxy} cannot be reached: connection refused");
         ensure!(row["dsnDiag"].contains(&reason), "{row:?}");
     }
-    // What comes later is told, too.
+    // Mail submitted later also gets a `t` row.
     node.give("c@one.example", "").await?;
     node.row("t", "c@one.example").await?;
     ensure!(visitors.peers().len() == 2, "{:?}", visitors.peers());
 
-    // It goes out when a proxy is back, long before it would be tried again.
+    // The mail is delivered as soon as a proxy is back, long before its next scheduled retry.
     let proxy = haproxy(&at("first"), first, "127.0.0.1", ["127.0.0.5", "127.0.0.6"], port).await?;
     let row = node.row("d", "b@one.example").await.with_context(|| proxy.said())?;
     ensure!(row["dlvSourceIp"] == "127.0.0.5", "{row:?}");
     ensure!(visitors.peers()[2] == "127.0.0.5", "{:?}", visitors.peers());
     node.row("d", "c@one.example").await?;
 
-    // A server that cannot be reached is no fault of the proxy.
+    // An unreachable server is not treated as a failure of the proxy.
     drop(sink);
     let gone = async || tokio::net::TcpStream::connect(("127.0.0.1", port)).await.err();
-    eventually("the end of the server", gone).await?;
+    eventually("the server to stop", gone).await?;
     node.give("c@two.example", "").await?;
     let reason = format!("proxy {first} closed the connection before a greeting");
     let tells = |row: &Row| row["type"] == "tq" && row["dsnDiag"].contains(&reason);
-    node.find_row("the failure of the server", tells).await?;
+    node.find_row("a row with the server's failure", tells).await?;
     node.stop().await
 }

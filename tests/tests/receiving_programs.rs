@@ -1,5 +1,5 @@
-//! What programs that others wrote make of refusals and rows: Postfix and Python. Encryption with
-//! other mail servers is in `interoperation.rs`.
+//! Tests with third-party consumers of a node's output: Postfix receives or rejects its mail, and
+//! Python reads its accounting files. TLS interoperability has its own tests.
 
 use std::path::Path;
 
@@ -29,11 +29,11 @@ async fn rows_of(node: &Node, count: usize) -> Result<Vec<Row>> {
         rows::read(&node.directory, "acct").ok().filter(|rows| rows.len() >= count)
     })
     .await
-    .with_context(|| format!("the log says:\n{}", node.log()))
+    .with_context(|| format!("the node's log:\n{}", node.log()))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn postfix_receives_over_tls_and_refusals_bounce() -> Result<()> {
+async fn postfix_receives_over_tls_and_rejected_recipients_bounce() -> Result<()> {
     let directory = TempDir::new()?;
     let authority = Authority::new("test")?;
     let certificate = directory.path().join("postfix.pem");
@@ -53,10 +53,10 @@ async fn postfix_receives_over_tls_and_refusals_bounce() -> Result<()> {
     let node = node(directory.path(), &hosts).await?;
     let to = ["user@sink.example", "nobody@sink.example", "other@sink.example"];
     submit(node.listeners[0], &to, "Subject: three recipients\n\n.dot\nGruss\n").await?;
-    // Three outcomes, and the notice to a sender without a route is another story.
+    // Wait for the three results. The DSN, whose recipient has no route, is not part of this test.
     let rows = rows_of(&node, 3).await;
     let log = postfix.log();
-    let rows = rows.with_context(|| format!("postfix says:\n{log}"))?;
+    let rows = rows.with_context(|| format!("Postfix's log:\n{log}"))?;
     let find = |rcpt: &str| rows.iter().find(|row| row["rcpt"] == rcpt).context("no row");
     for rcpt in ["user@sink.example", "other@sink.example"] {
         let row = find(rcpt)?;
@@ -71,7 +71,7 @@ async fn postfix_receives_over_tls_and_refusals_bounce() -> Result<()> {
     assert_eq!(bounced["bounceCat"], "bad-mailbox");
     ensure!(bounced["dsnStatus"].starts_with("5.1.1 (bad destination mailbox"), "{bounced:?}");
     let queued_as = find("user@sink.example")?["dsnDiag"].clone();
-    assert_eq!(queued_as, find("other@sink.example")?["dsnDiag"], "one transaction for both");
+    assert_eq!(queued_as, find("other@sink.example")?["dsnDiag"], "both recipients must be in one transaction");
     node.stop().await?;
     postfix.stop().await
 }

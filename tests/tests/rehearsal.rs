@@ -1,4 +1,5 @@
-//! A node that sends to its own dummy service: nothing leaves it, and all is recorded as if it had.
+//! Tests of the built-in SMTP sink (`dummy-smtp-*`): no mail leaves the node, but all of it is
+//! accounted for as if it had been sent.
 
 use anyhow::{Result, ensure};
 use convoy_tests::client::Client;
@@ -8,7 +9,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::TcpStream;
 
-/// What the service offers and says of a message.
+/// Sends a message to the sink. Returns the advertised extensions and the reply to the message.
 async fn ask(port: u16) -> Result<(Vec<String>, String)> {
     let mut session = Client::connect(([127, 0, 0, 1], port).into()).await?;
     let offers = session.ehlo().await?;
@@ -18,7 +19,7 @@ async fn ask(port: u16) -> Result<(Vec<String>, String)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mail_is_thrown_away_or_refused_as_configured() -> Result<()> {
+async fn the_sink_discards_or_rejects_mail_as_configured() -> Result<()> {
     let (directory, port) = (TempDir::new()?, free_port()?);
     let config = format!(
         "smtp-listener 127.0.0.1:0\n<source 127.0.0.1>\n always-allow-relaying yes\n</source>\n\
@@ -27,7 +28,7 @@ async fn mail_is_thrown_away_or_refused_as_configured() -> Result<()> {
          dummy-smtp-has-pipelining yes\ndummy-smtp-has-verp yes\ndummy-smtp-port {port}\n"
     );
     let node = Node::start(directory.path(), &config).await?;
-    ensure!(node.listeners.len() == 1, "the dummy service is told as a listener");
+    ensure!(node.listeners.len() == 1, "the dummy service must not be reported as an SMTP listener");
     let mut greeting = String::new();
     let stream = TcpStream::connect(("127.0.0.1", port)).await?;
     BufReader::new(stream).read_line(&mut greeting).await?;
@@ -53,7 +54,7 @@ async fn mail_is_thrown_away_or_refused_as_configured() -> Result<()> {
     );
     std::fs::write(&path, refusing)?;
     node.mtactl(&["reload"]).await?;
-    eventually("a refusal", async || {
+    eventually("the sink to reject mail", async || {
         let (_, reply) = ask(port).await.ok()?;
         (reply == "550 5.1.1 <ann@b.example>: gone").then_some(())
     })
@@ -64,7 +65,7 @@ async fn mail_is_thrown_away_or_refused_as_configured() -> Result<()> {
 
     std::fs::write(&path, before.replace(&format!("dummy-smtp-port {port}"), ""))?;
     node.mtactl(&["reload"]).await?;
-    eventually("its end", async || {
+    eventually("the sink to stop", async || {
         TcpStream::connect(("127.0.0.1", port)).await.is_err().then_some(())
     })
     .await?;
@@ -72,7 +73,7 @@ async fn mail_is_thrown_away_or_refused_as_configured() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mail_that_waits_when_the_node_starts_finds_the_service() -> Result<()> {
+async fn the_sink_listens_before_queued_mail_is_delivered_at_startup() -> Result<()> {
     let (directory, port) = (TempDir::new()?, free_port()?);
     let config = format!(
         "smtp-listener 127.0.0.1:0\n<source 127.0.0.1>\n always-allow-relaying yes\n</source>\n\
@@ -86,7 +87,7 @@ async fn mail_that_waits_when_the_node_starts_finds_the_service() -> Result<()> 
     let before = std::fs::read_to_string(&path)?;
     std::fs::write(&path, format!("{before}dummy-smtp-port {port}\n"))?;
     let node = Node::restart(directory.path()).await?;
-    // Refused once, it would wait for ten minutes.
+    // If the first connection were refused, the message would wait for ten minutes.
     node.row("d", "ann@b.example").await?;
     node.stop().await
 }

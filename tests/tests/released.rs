@@ -1,8 +1,8 @@
-//! Compatibility with the released commit ad9c135: its spool opens whole, and a cluster of its
-//! binaries is upgraded node by node.
+//! Tests of compatibility with the released commit ad9c135: its spool opens without loss, and a
+//! cluster of its binaries survives a rolling upgrade.
 //!
-//! The tests that run released binaries are ignored; `make upgrade-test` and `make released-spool`
-//! build the binaries and name their directory in `CONVOY_RELEASED`.
+//! The tests that run released binaries are ignored by default. `make upgrade-test` and `make
+//! released-spool` build the binaries and pass their directory in `CONVOY_RELEASED`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -24,14 +24,15 @@ use convoy_tests::test_run::{Setting, Target, Trial};
 use convoy_tests::{rows, test_message};
 use tempfile::TempDir;
 
-/// Relative to the crate's directory, in which tests run.
+/// The path is relative to the crate's directory, in which tests run.
 const FIXTURE: &str = "fixtures/spool-ad9c135.tar.xz";
-/// The clock of the node that wrote the fixture: 2024-01-01. Its certificate has expired and its
-/// mail is years old from the first run on, so the test does not change as time passes.
+/// The wall clock of the node that wrote the fixture: 2024-01-01. Its certificate has already
+/// expired and its mail is already years old, so the test's behaviour does not change over time.
 const WRITTEN_AT_MS: i64 = 1_704_067_200_000;
-/// Messages in the fixture. The first half is in tables and blob files, the rest in the log.
+/// The number of messages in the fixture. The first half is in table and blob files, the rest in
+/// the write-ahead log.
 const MESSAGES: u32 = 60;
-/// The message whose body is stored in several pieces.
+/// The id of the message whose body is stored in several chunks.
 const LARGE: u32 = 1;
 const LARGE_BYTES: usize = 3 << 20;
 
@@ -41,7 +42,7 @@ fn released(program: &str) -> Result<PathBuf> {
     Ok(Path::new(&directory).join(program).canonicalize()?)
 }
 
-/// What became of a message before the fixture was packed.
+/// The state of a message when the fixture was archived.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Delivered,
@@ -78,7 +79,7 @@ fn text(id: u32) -> String {
     test_message::text(id, size)
 }
 
-/// Writes the node's own file. Its paths are relative, and everything else is pushed.
+/// Writes the node-local configuration. Its paths are relative, and all other settings are pushed.
 fn write_own_config(directory: &Path) -> Result<()> {
     let config = format!(
         "spool spool\nlog-file mtad.log\nadmin-socket mtad.sock\nhost-name mta.example\n\
@@ -88,7 +89,7 @@ fn write_own_config(directory: &Path) -> Result<()> {
     Ok(std::fs::write(directory.join("config"), config)?)
 }
 
-/// The pushed configuration. Mail may be a hundred years old before it bounces.
+/// The shared configuration. Mail bounces only after a hundred years.
 fn shared_config(port: u16) -> String {
     format!(
         "<source 127.0.0.0/8>\n always-allow-relaying yes\n process-x-job yes\n</source>\n\
@@ -97,7 +98,7 @@ fn shared_config(port: u16) -> String {
     )
 }
 
-/// Waits until exactly these recipients have a row of this type, and fails on a repeated `d` row.
+/// Waits until exactly these recipients have a row of this type, and fails on a duplicate row.
 async fn wait_for_rows(node: &Node, kind: &str, expected: &BTreeSet<String>) -> Result<()> {
     let what = format!("{} rows of type {kind}", expected.len());
     let found = eventually(&what, async || {
@@ -135,7 +136,7 @@ async fn write_the_released_spool() -> Result<()> {
     }
     for id in 0..MESSAGES {
         if id == MESSAGES / 2 {
-            // A start moves what is in the write-ahead log to tables and blob files.
+            // A restart flushes the write-ahead log to table and blob files.
             node.stop().await?;
             node = Node::launch(&launch).await?;
         }
@@ -146,7 +147,8 @@ async fn write_the_released_spool() -> Result<()> {
     ask(&["resume", "queue", "held.example/*"]).await?;
     wait_for_rows(&node, "d", &recipients(&[Fate::Delivered])).await?;
     wait_for_rows(&node, "t", &recipients(&[Fate::Deferred])).await?;
-    // These queues would connect to a port that the test of the fixture does not own.
+    // Unless paused, these queues would later connect to a port that the test reading the fixture
+    // does not own.
     for queue in ["deferred.example/*", "job.example/*"] {
         ask(&["pause", "queue", queue]).await?;
     }
@@ -162,14 +164,14 @@ async fn redirect(node: &Node, sink: &Sink) -> Result<()> {
     let stored = node.mtactl(&["config", "show"]).await?;
     let port = regex::Regex::new(r"\]:\d+")?;
     let text = port.replace(&stored, format!("]:{}", sink.address.port()));
-    ensure!(text.contains(&shared_config(sink.address.port())), "another configuration: {stored}");
+    ensure!(text.contains(&shared_config(sink.address.port())), "the stored configuration is not the expected one: {stored}");
     let path = node.directory.join("cluster.conf");
     std::fs::write(&path, text.as_bytes())?;
     node.mtactl(&["config", "push", &path.display().to_string()]).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_released_spool_opens_whole_and_all_of_it_is_delivered() -> Result<()> {
+async fn a_released_spool_opens_and_all_its_mail_is_delivered() -> Result<()> {
     let temporary = TempDir::new()?;
     let (directory, sink) = (temporary.path(), Sink::start(Behaviour::new(Tls::NotOffered)).await?);
     let into = directory.display().to_string();
@@ -179,7 +181,8 @@ async fn a_released_spool_opens_whole_and_all_of_it_is_delivered() -> Result<()>
     redirect(&node, &sink).await?;
     node.mtactl(&["resume", "queue", "job.example/*"]).await?;
 
-    // Each step delivers its own messages and no others, so every pause and hold has survived.
+    // Each step must deliver only its own messages, which shows that every pause and hold was
+    // preserved.
     let mut done = vec![Fate::Delivered];
     wait_for_rows(&node, "d", &recipients(&done)).await?;
     for (fate, command) in [
@@ -201,14 +204,15 @@ async fn a_released_spool_opens_whole_and_all_of_it_is_delivered() -> Result<()>
     for id in queued {
         let message = by_recipient.get(&format!("<{}>", recipient(id)));
         let is_intact = message.is_some_and(|message| message.data.ends_with(text(id).as_bytes()));
-        ensure!(is_intact, "message {id} is missing or changed");
+        ensure!(is_intact, "message {id} is missing or corrupted");
     }
     node.mtactl(&["audit"]).await?;
     ensure!(!node.log().contains(" damaged "), "{}", node.log());
     node.stop().await
 }
 
-/// A cluster of released binaries under load. Mail to `paused.example` stays queued until the end.
+/// Starts a cluster of released binaries under load. Mail to `paused.example` stays queued until
+/// the end.
 async fn start_released_cluster(directory: &Path) -> Result<(Trial, Source)> {
     let target = |domain: &str| Target { domain: domain.to_owned(), ..Target::default() };
     let manner = Manner { defer_messages: 0.05, ..Manner::default() };
@@ -230,7 +234,8 @@ async fn start_released_cluster(directory: &Path) -> Result<(Trial, Source)> {
         sizes: vec![200, 5_000, 60_000],
         bounces: 0.05,
         pace: Pace::Open(15.0),
-        // Each connection waits for its own node, so that every node gets mail.
+        // Each connection waits for its own node instead of failing over, so that every node gets
+        // mail.
         moves_on: false,
         retries: 1000,
         ..trial.load(20_000)
@@ -238,7 +243,7 @@ async fn start_released_cluster(directory: &Path) -> Result<(Trial, Source)> {
     Ok((trial, source))
 }
 
-/// Has `leader` lead every group, and waits until it delivers and all nodes accept mail.
+/// Makes `leader` the leader of every group, and waits until it delivers and all nodes accept mail.
 async fn check_mail_flows(trial: &Trial, source: &Source, leader: u8) -> Result<()> {
     for group in trial.cluster.status().await?.groups {
         trial.cluster.transfer(&group.name, leader).await?;
@@ -255,7 +260,8 @@ async fn check_mail_flows(trial: &Trial, source: &Source, leader: u8) -> Result<
     eventually("a delivery", async || trial.ledger.first_taken(since, by_leader).map(drop)).await
 }
 
-/// Replaces the program of a node as `docs/upgrade.md` says. Then the node leads, and a neighbour.
+/// Replaces a node's binary as `docs/upgrade.md` describes. Then checks that mail flows with that
+/// node as leader, and with another node as leader.
 async fn install(
     trial: &mut Trial,
     source: &Source,
@@ -277,7 +283,7 @@ async fn upgrade(trial: &mut Trial, source: Source) -> Result<()> {
     let refused = trial.cluster.mtactl(2, &finish).await;
     let said = refused.err().context("the upgrade was finished with old members")?.to_string();
     ensure!(said.contains("n1 is too old"), "{said}");
-    install(trial, &source, 2, Some(released("mtad")?)).await.context("going back")?;
+    install(trial, &source, 2, Some(released("mtad")?)).await.context("rolling back")?;
     for node in [2, 1, 0] {
         install(trial, &source, node, None).await.with_context(|| format!("node {node}"))?;
     }

@@ -1,4 +1,5 @@
-//! A client that loses its connection before it has seen the answer comes again, to another node.
+//! Tests duplicate submission detection: a client that disconnects before it sees the reply
+//! resubmits the message to another node.
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::client::submit;
@@ -6,7 +7,7 @@ use convoy_tests::cluster::{Cluster, Plan};
 use convoy_tests::node::eventually;
 use tempfile::TempDir;
 
-/// Sends a message and hangs up; gives its id.
+/// Submits a message, disconnects without QUIT, and returns the message id.
 async fn send(cluster: &Cluster, by: u8, number: u32) -> Result<String> {
     let text = format!("Message-ID: <{number}@client.example>\nSubject: x\n\nhello");
     let reply = submit(cluster.member(by).smtp, &["a@b.example"], &text).await?;
@@ -16,14 +17,15 @@ async fn send(cluster: &Cluster, by: u8, number: u32) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_repeated_at_another_node_is_stored_once() -> Result<()> {
+async fn a_message_resubmitted_to_another_node_is_stored_once() -> Result<()> {
     let directory = TempDir::new()?;
     let shared = "queue-partitions 2\n<source 127.0.0.0/8>\n always-allow-relaying yes\n\
                   </source>\n<domain *>\n smtp-hosts [127.0.0.1]:1\n</domain>\n";
     let cluster = Cluster::found(Plan::new(3, directory.path(), shared.to_owned())).await?;
-    // The word may come later than the client; a few milliseconds more or less decide.
+    // The deduplication key may reach the second node a few milliseconds after the client does, so
+    // retry with new messages.
     let mut number = 0;
-    let id = eventually("a repetition to be recognised", async || {
+    let id = eventually("a duplicate submission to be recognised", async || {
         number += 1;
         let first = send(&cluster, 0, number).await.ok()?;
         let second = send(&cluster, 1, number).await.ok()?;

@@ -1,5 +1,5 @@
-//! Mail that tells of other mail comes back to a node and becomes accounting rows. The bounces are made
-//! by Postfix, which takes a message and cannot deliver it.
+//! Tests that asynchronous bounces and FBL complaints become accounting rows. The bounces come from
+//! Postfix, which accepts a message and then cannot deliver it.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,7 +12,8 @@ use convoy_tests::rows::{self, Row};
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use tempfile::TempDir;
 
-/// The first listener is for customers, who may send to everybody, the second for the world.
+/// Starts a node whose first listener is for customers, who may relay, and whose second one is
+/// public.
 async fn node(directory: &Path, sections: &str) -> Result<Node> {
     let config = format!(
         "smtp-listener 127.0.0.1:0 source=customers\nsmtp-listener 127.0.0.1:0\n\
@@ -41,9 +42,9 @@ async fn rows_of(directory: &Path, stem: &str, count: usize) -> Result<Vec<Row>>
     .await
 }
 
-/// Waits until mail that was only read is gone, and adds up.
+/// Waits until the processed reports have left their queues, and checks that the audit succeeds.
 async fn settled(node: &Node) -> Result<()> {
-    eventually("what was read to be gone", async || {
+    eventually("the processed reports to leave their queues", async || {
         let queues = node.mtactl(&["show", "queues"]).await.ok()?;
         let is_gone = |queue: &str| !queues.contains(queue);
         (is_gone("{bounceprocessor}") && is_gone("{feedbackloop}")).then_some(())
@@ -53,7 +54,7 @@ async fn settled(node: &Node) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bounce_that_comes_later_from_postfix_is_one_row() -> Result<()> {
+async fn an_asynchronous_bounce_from_postfix_becomes_one_row() -> Result<()> {
     let directory = TempDir::new()?;
     let behaviour = Behaviour::new(Tls::NotOffered).answering("gone@", "550 5.1.1 no such user");
     let sink = Sink::start(behaviour).await?;
@@ -97,11 +98,11 @@ async fn a_bounce_that_comes_later_from_postfix_is_one_row() -> Result<()> {
         assert_eq!(row[column], expected, "{column} in {row:?}");
     }
     ensure!(row["dsnDiag"].starts_with("smtp;550 5.1.1 no such user"), "{row:?}");
-    // Postfix took both; that the notice was read is no delivery.
+    // Postfix accepted both messages. Processing the DSN does not count as a delivery.
     let delivered = rows_of(directory.path(), "local", 2).await?;
     let to: BTreeSet<_> = delivered.iter().map(|row| row["rcpt"].as_str()).collect();
     assert_eq!(to, BTreeSet::from(["gone@sink.test", "user@sink.test"]));
-    assert_eq!(rows::read(directory.path(), "remote")?.len(), 1, "one bounce, one row");
+    assert_eq!(rows::read(directory.path(), "remote")?.len(), 1, "one bounce must produce one row");
     node.stop().await?;
     postfix.stop().await
 }
@@ -112,7 +113,7 @@ fn report(name: &str) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_report_and_relay_nothing() -> Result<()> {
+async fn untrusted_clients_can_send_complaints_but_cannot_relay() -> Result<()> {
     let directory = TempDir::new()?;
     let node = node(directory.path(), "").await?;
     let from = "abusedesk@example.com";
@@ -129,7 +130,7 @@ async fn strangers_report_and_relay_nothing() -> Result<()> {
     let code = send(&node, 1, from, "abuse@fbl.test", &report("arf")?).await?;
     ensure!(code == 250, "{code}");
 
-    // What was answered is stored, rows and all, and after a crash there is no more of it.
+    // An acknowledged report is stored together with its rows, and a crash does not duplicate them.
     node.kill().await?;
     let node = Node::restart(directory.path()).await?;
     rows_of(directory.path(), "remote", 2).await?;
@@ -155,7 +156,7 @@ async fn strangers_report_and_relay_nothing() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_provider_writes_to_people_becomes_a_row() -> Result<()> {
+async fn a_free_text_complaint_is_parsed_with_a_custom_pattern() -> Result<()> {
     let directory = TempDir::new()?;
     std::fs::write(directory.path().join("addresses"), "# SpamCop\nspam@reports.test\n")?;
     std::fs::write(directory.path().join("spamcop"), "Email from (?<dlvSourceIp>[0-9\\\\.]+)\n")?;

@@ -1,4 +1,5 @@
-//! Results that are hard to record: very large ones, and those that a crash loses.
+//! Tests of delivery results that are hard to record: very large ones, and ones that are lost in a
+//! crash.
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::client::Client;
@@ -18,7 +19,7 @@ fn config(sink: &Sink, accounting: &str) -> String {
     )
 }
 
-/// Submits a message with a `To` header of 100 KB that does not compress; gives the reply.
+/// Submits a message with an incompressible `To` header of 100 KB, and returns the reply.
 async fn submit_long(server: std::net::SocketAddr, recipients: usize) -> Result<String> {
     let lines: Vec<_> =
         (0..200).map(|_| Alphanumeric.sample_string(&mut rand::rng(), 499)).collect();
@@ -32,7 +33,7 @@ async fn submit_long(server: std::net::SocketAddr, recipients: usize) -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_result_larger_than_an_entry_is_recorded_and_the_message_is_sent_once() -> Result<()> {
+async fn a_result_larger_than_a_raft_entry_is_recorded_and_the_message_is_sent_once() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let shared =
@@ -55,13 +56,13 @@ async fn a_result_larger_than_an_entry_is_recorded_and_the_message_is_sent_once(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_submission_is_replicated_and_one_beyond_an_entry_is_rejected() -> Result<()> {
+async fn a_large_submission_is_replicated_and_one_larger_than_a_raft_entry_is_rejected() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let shared =
         config(&sink, "records r\nrecord-fields r rcpt, header_To") + "queue-partitions 1\n";
     let cluster = Cluster::found(Plan::new(3, directory.path(), shared)).await?;
-    // A follower, so that the command is forwarded.
+    // Submit to a follower, so that the command is forwarded to the leader.
     let follower = cluster.member((cluster.leader("p0").await? + 1) % 3).smtp;
     let reply = submit_long(follower, 170).await?;
     ensure!(reply.starts_with("552") && reply.contains("logged headers"), "{reply}");
@@ -71,7 +72,8 @@ async fn a_large_submission_is_replicated_and_one_beyond_an_entry_is_rejected() 
     Ok(())
 }
 
-/// A node at level 2 that is killed `crashes` times after the final dot of one message.
+/// Starts a node at cluster format version 2, and kills it `crashes` times after the final dot of
+/// one message.
 async fn crashed(directory: &TempDir, crashes: u32) -> Result<(Node, Sink)> {
     let behaviour = Behaviour { silent_after_dot: crashes, ..Behaviour::new(Tls::NotOffered) };
     let sink = Sink::start(behaviour).await?;

@@ -1,4 +1,5 @@
-//! Domains with the same mail exchangers have one queue, with limits, commands and rows of its own.
+//! Tests of MX rollup: domains with the same MX hosts share one queue, to which limits, commands
+//! and accounting rows apply.
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,7 +16,7 @@ use tempfile::TempDir;
 const MEMBERS: [&str; 4] = ["a.test", "b.test", "c.test", "d.test"];
 const LIST: &str = "<mx-rollup-list>\n mx mx.big.test big.rollup\n</mx-rollup-list>\n";
 
-/// A provider that takes a moment for each message, and counts.
+/// A mailbox provider that takes a moment for each message, and counts connections and messages.
 #[derive(Default)]
 struct Provider(Mutex<Seen>);
 
@@ -29,7 +30,7 @@ struct Seen {
 
 impl Provider {
     fn look<T>(&self, look: impl FnOnce(&mut Seen) -> T) -> T {
-        look(&mut self.0.lock().expect("no holder panics"))
+        look(&mut self.0.lock().expect("the lock is not poisoned"))
     }
 }
 
@@ -45,7 +46,7 @@ impl Observer for Provider {
 
     fn arrived(&self, _: u32, _: &Received) -> (Duration, String) {
         self.look(|seen| seen.messages += 1);
-        // Long enough for other connections to be worth it.
+        // Slow enough that the node opens further connections.
         (Duration::from_millis(50), "250 2.0.0 taken".to_owned())
     }
 
@@ -54,8 +55,8 @@ impl Observer for Provider {
     }
 }
 
-/// The provider's server, that of a domain that wants to be alone, and a name server that sends all of
-/// them to the provider.
+/// The provider's server, the server of a domain that opts out of rollup, and a name server that
+/// gives all domains the provider's MX hosts.
 struct World {
     provider: Arc<Provider>,
     sinks: [Sink; 2],
@@ -93,7 +94,7 @@ impl World {
     }
 }
 
-/// A node in it.
+/// A node that delivers to those servers.
 struct Trial {
     directory: TempDir,
     world: World,
@@ -110,7 +111,7 @@ impl Trial {
         Ok(Self { directory, world, node })
     }
 
-    /// Waits until a queue has so many recipients, as `mtactl` shows it.
+    /// Waits until `show queues` lists this number of recipients for the queue.
     async fn waiting(&self, queue: &str, recipients: &str) -> Result<()> {
         let waiting = eventually(queue, async || {
             let shown = self.node.mtactl(&["show", "queues"]).await.ok()?;
@@ -118,7 +119,7 @@ impl Trial {
             rows.any(|mut row| row.next() == Some(queue) && row.next() == Some(recipients))
                 .then_some(())
         });
-        waiting.await.with_context(|| format!("the log says:\n{}", self.node.log()))
+        waiting.await.with_context(|| format!("the node's log:\n{}", self.node.log()))
     }
 }
 
@@ -141,14 +142,14 @@ async fn limits_hold_for_all_domains_of_a_rollup_together() -> Result<()> {
     }
     let seen = trial.world.seen();
     assert_eq!(seen.messages, EACH * MEMBERS.len());
-    assert_eq!(seen.most, 2, "as many as one domain may have");
-    ensure!(seen.connections < seen.messages / 2, "domains share them: {}", seen.connections);
+    assert_eq!(seen.most, 2, "all domains together must stay within the rollup's limit");
+    ensure!(seen.connections < seen.messages / 2, "the domains must share connections: {}", seen.connections);
     assert_eq!(trial.world.sinks[1].messages().len(), 1);
     trial.node.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_on_the_queue_of_a_rollup_are_about_its_mail() -> Result<()> {
+async fn commands_on_a_rollup_queue_apply_to_its_domains() -> Result<()> {
     let trial = Trial::new().await?;
     let node = &trial.node;
     node.mtactl(&["pause", "queue", "big.rollup/*"]).await?;
@@ -158,7 +159,7 @@ async fn commands_on_the_queue_of_a_rollup_are_about_its_mail() -> Result<()> {
     node.row("d", "u@own.test").await?;
     trial.waiting("big.rollup/{default}", "2").await?;
     assert_eq!(trial.world.seen().connections, 0, "the queue is paused");
-    // Who knows the domain alone finds its mail.
+    // An operator who knows only the domain can still find its mail.
     let why = node.mtactl(&["why", "a.test"]).await?;
     ensure!(why.starts_with("a.test has its mail in big.rollup/*"), "{why}");
     ensure!(why.contains("mtactl resume queue 'big.rollup/*'"), "{why}");
@@ -167,7 +168,7 @@ async fn commands_on_the_queue_of_a_rollup_are_about_its_mail() -> Result<()> {
         ensure!(node.row("d", to).await?["queue"] == "big.rollup/{default}");
     }
 
-    // A list that is gone leaves mail behind that finds its way home.
+    // When the rollup list is removed, queued mail returns to its domain's own queue.
     node.mtactl(&["pause", "queue", "big.rollup/*"]).await?;
     node.give("late@a.test", "").await?;
     trial.waiting("big.rollup/{default}", "1").await?;
@@ -196,6 +197,6 @@ async fn limits_hold_for_all_nodes_together() -> Result<()> {
         Some(world.seen()).filter(|seen| seen.messages >= EACH * MEMBERS.len())
     });
     let seen = all.await.with_context(|| cluster.logs())?;
-    ensure!(seen.most <= 2, "{} connections at a time", seen.most);
+    ensure!(seen.most <= 2, "{} concurrent connections", seen.most);
     Ok(())
 }

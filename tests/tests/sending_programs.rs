@@ -1,5 +1,5 @@
-//! Mail comes in from programs that others wrote: swaks, openssl, Python's smtplib. Mail servers
-//! are in `interoperation.rs`.
+//! Tests of submission by third-party clients: swaks, openssl and Python's smtplib. Third-party
+//! mail servers have their own tests.
 
 use anyhow::{Result, ensure};
 use convoy_tests::certificates::Authority;
@@ -9,7 +9,8 @@ use convoy_tests::rows;
 use convoy_tests::sink::{Behaviour, Received, Sink, Tls};
 use tempfile::TempDir;
 
-/// A node with every way in, a user by password and one by certificate, and where it delivers.
+/// A node with every kind of listener, one password user and one certificate user, and the sink
+/// that it delivers to.
 struct Site {
     directory: TempDir,
     sink: Sink,
@@ -66,7 +67,7 @@ impl Site {
         let waiting = self.sink.wait_for(count);
         match tokio::time::timeout(std::time::Duration::from_secs(30), waiting).await {
             Ok(messages) => Ok(messages),
-            Err(_) => anyhow::bail!("nothing came; the log says:\n{}", self.node.log()),
+            Err(_) => anyhow::bail!("no mail arrived; the node's log:\n{}", self.node.log()),
         }
     }
 }
@@ -105,14 +106,14 @@ async fn swaks_delivers_over_starttls_and_implicit_tls_with_every_mechanism() ->
     let messages = site.received(sent).await?;
     for message in &messages {
         let text = text(message);
-        ensure!(text.contains("(using TLSv1.3 with cipher TLS_"), "no TLS in the trace:\n{text}");
+        ensure!(text.contains("(using TLSv1.3 with cipher TLS_"), "the Received header does not mention TLS:\n{text}");
         ensure!(text.contains(" with ESMTPSA id "), "{text}");
     }
     site.node.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_password_and_a_missing_one_are_refused() -> Result<()> {
+async fn a_wrong_or_missing_password_is_rejected() -> Result<()> {
     let site = Site::start().await?;
     let port = site.port(0);
     let base = ["--server", "127.0.0.1", "--port", &port, "--to", "b@sink.example"];
@@ -121,16 +122,16 @@ async fn a_wrong_password_and_a_missing_one_are_refused() -> Result<()> {
     ensure!(!good && said.contains("535 5.7.8"), "{said}");
     let (good, said) = try_run("swaks", &[&base[..], &["--tls"]].concat()).await?;
     ensure!(!good && said.contains("530 5.7"), "{said}");
-    // In clear, AUTH is not even offered.
+    // AUTH is not even advertised in plaintext.
     let clear = [&base[..], &["--auth", "PLAIN"], &PASSWORD].concat();
     let (good, said) = try_run("swaks", &clear).await?;
     ensure!(!good && !said.contains("250-AUTH") && !said.contains("250 AUTH"), "{said}");
-    ensure!(site.sink.messages().is_empty(), "something came through");
+    ensure!(site.sink.messages().is_empty(), "a message was delivered");
     site.node.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_certificate_authenticates_its_user_and_no_other_one_does() -> Result<()> {
+async fn only_the_configured_client_certificate_authenticates_its_user() -> Result<()> {
     let site = Site::start().await?;
     let (port, good) = (site.port(0), site.file("client.pem"));
     let base =
@@ -147,7 +148,7 @@ async fn a_client_certificate_authenticates_its_user_and_no_other_one_does() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn openssl_and_smtplib_agree_with_the_server() -> Result<()> {
+async fn openssl_and_smtplib_interoperate_with_the_server() -> Result<()> {
     let site = Site::start().await?;
     let (starttls, ca) = (site.port(0), site.file("ca.pem"));
     let target = format!("127.0.0.1:{starttls}");
@@ -200,7 +201,7 @@ with smtplib.SMTP("::1", int(six)) as s:
     s.send_message(message("six"), mail_options=["BODY=8BITMIME"])
 "#;
 
-/// Arguments by which swaks claims to be a proxy.
+/// The arguments that make swaks send a PROXY protocol header.
 fn proxied(
     version: &'static str,
     family: &'static str,
@@ -224,7 +225,7 @@ fn proxied(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn swaks_as_a_proxy_names_its_client() -> Result<()> {
+async fn the_proxy_header_from_swaks_sets_the_client_address() -> Result<()> {
     let site = Site::start().await?;
     let port = site.port(3);
     let base = ["--server", "127.0.0.1", "--port", &port, "--to", "b@sink.example"];
@@ -255,7 +256,8 @@ async fn swaks_as_a_proxy_names_its_client() -> Result<()> {
     let line = "connection from 192.0.2.7 by proxy 127.0.0.1 on 198.51.100.1:25";
     ensure!(site.node.log().contains(line), "{}", site.node.log());
 
-    // Of another client the settings are others, and without a header nothing is said at all.
+    // Another client address gets other source settings, and without a valid PROXY header the
+    // server does not even greet.
     let stranger = proxied("2", "AF_INET", ["203.0.113.7", "198.51.100.1"]);
     let (good, said) = try_run("swaks", &[&base[..], &stranger].concat()).await?;
     ensure!(!good && said.contains("530 5.7"), "{said}");
@@ -265,7 +267,7 @@ async fn swaks_as_a_proxy_names_its_client() -> Result<()> {
         try_run("swaks", &[&base[..], &["--proxy", "TCP4 192.0.2.7 198.51.100.1"]].concat())
             .await?;
     ensure!(!good && !said.contains("<-  220"), "{said}");
-    eventually("the line about the header", async || {
+    eventually("the log line about the PROXY header", async || {
         site.node.log().contains("its PROXY header is malformed").then_some(())
     })
     .await?;

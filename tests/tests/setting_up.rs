@@ -1,5 +1,5 @@
-//! What people do wrong when they set up a cluster, and what they are told: nothing of it may cost
-//! mail, or the cluster its majority.
+//! Tests of common mistakes in setting up a cluster, and of the messages that they produce. No
+//! mistake may lose mail or cost the cluster its quorum.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -20,7 +20,7 @@ fn local(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
-/// What is about the machine.
+/// The node-local configuration.
 fn own(directory: &Path, cluster: SocketAddr) -> String {
     format!(
         "{}queue-partitions 2\ncluster-listener {cluster}\nhealth-listener 127.0.0.1:0\n\
@@ -32,7 +32,7 @@ fn own(directory: &Path, cluster: SocketAddr) -> String {
 async fn reply_to_recipient(node: &Node) -> Result<u16> {
     let mut session = match Client::connect(node.listeners[0]).await {
         Ok(session) => session,
-        // Turned away at once.
+        // The client was rejected in the greeting.
         Err(error) if format!("{error:#}").contains("421") => return Ok(421),
         Err(error) => return Err(error),
     };
@@ -44,18 +44,18 @@ async fn reply_to_recipient(node: &Node) -> Result<u16> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_lost_its_disk_turns_clients_away_for_a_while_only() -> Result<()> {
+async fn a_node_that_lost_its_disk_defers_clients_until_it_is_configured() -> Result<()> {
     let directory = TempDir::new()?;
     let path = directory.path();
-    // What such a listener lacks is shared.
+    // The source that this listener refers to is defined in the shared configuration.
     let listener = "<smtp-listener 127.0.0.1:0>\n source customers\n</smtp-listener>\n";
     std::fs::write(path.join("config"), own(path, local(free_port()?)) + listener)?;
-    // Alone, and without a word on who may send: as a member starts whose spool is gone.
+    // A standalone node without relay rules, as a member would be after losing its spool.
     let node = Node::restart(path).await?;
-    ensure!(reply_to_recipient(&node).await? == 421, "clients would take it for an answer");
+    ensure!(reply_to_recipient(&node).await? == 421, "any reply but 421 would look final to clients");
     let health = node.ask_health("/health/ready").await?;
     ensure!(health.contains("503") && health.contains("no configuration yet"), "{health}");
-    // The same state is the beginning of a cluster.
+    // A new cluster starts from the same state.
     node.mtactl(&["cluster", "init"]).await?;
     node.mtactl(&["reload"]).await?;
     ensure!(reply_to_recipient(&node).await? == 421, "there is still no configuration");
@@ -63,14 +63,14 @@ async fn a_node_that_lost_its_disk_turns_clients_away_for_a_while_only() -> Resu
     std::fs::write(path.join("cluster.conf"), format!("{SHARED}{customers}"))?;
     let file = path.join("cluster.conf").display().to_string();
     node.mtactl(&["config", "push", &file]).await?;
-    eventually("mail to be taken", async || {
+    eventually("mail to be accepted", async || {
         (reply_to_recipient(&node).await.ok()? == 250).then_some(())
     })
     .await?;
     node.stop().await
 }
 
-/// A node that is not waited for.
+/// Starts a node without waiting for it to become ready.
 fn begin(directory: &Path, join: &[&str]) -> Result<Child> {
     let errors = std::fs::File::create(directory.join("stderr"))?;
     let child = Command::new(program("mtad"))
@@ -86,7 +86,7 @@ fn begin(directory: &Path, join: &[&str]) -> Result<Child> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_the_others_could_not_reach_is_not_let_in() -> Result<()> {
+async fn a_node_that_the_others_cannot_reach_cannot_join() -> Result<()> {
     let (one, two) = (TempDir::new()?, TempDir::new()?);
     let (first_at, second_at) = (local(free_port()?), local(free_port()?));
     std::fs::write(one.path().join("config"), own(one.path(), first_at) + SHARED)?;
@@ -96,50 +96,53 @@ async fn a_node_that_the_others_could_not_reach_is_not_let_in() -> Result<()> {
     let door = first_at.to_string();
     let join = ["--join", &door, "--token", token.trim()];
 
-    // The file of the first node, copied.
+    // A copy of the first node's configuration.
     std::fs::write(two.path().join("config"), own(two.path(), first_at))?;
-    let refused = Node::restart_with(two.path(), &join).await.err().context("it joined")?;
+    let refused = Node::restart_with(two.path(), &join).await.err().context("the node joined")?;
     let told = format!("{refused:#}");
     ensure!(told.contains(&format!("did not join: cluster-listener {first_at}")), "{told}");
 
-    // An address that leads elsewhere. It may be about to work, so the node waits, and says so.
+    // An advertised address that leads to another node. It might start working soon, so the node
+    // waits and logs the reason.
     let elsewhere = format!("{}cluster-address {first_at}\n", own(two.path(), second_at));
     std::fs::write(two.path().join("config"), elsewhere)?;
     let mut waiting = begin(two.path(), &join)?;
     let expected = format!("n1 does not reach the new node at {first_at}");
-    eventually("it to say what it waits for", async || {
+    eventually("the node to report what it is waiting for", async || {
         let told = std::fs::read_to_string(two.path().join("stderr")).ok()?;
         told.contains(&expected).then_some(())
     })
     .await?;
     let pid = waiting.id().and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?));
-    kill_process(pid.context("it has ended")?, Signal::TERM)?;
+    kill_process(pid.context("the node has exited")?, Signal::TERM)?;
     let ended = tokio::time::timeout(std::time::Duration::from_secs(20), waiting.wait()).await;
-    ensure!(ended.context("SIGTERM was not heard")??.success());
+    ensure!(ended.context("the node ignored SIGTERM")??.success());
 
-    // Neither cost the token or left anything behind.
+    // Neither attempt used up the token or left a member behind.
     std::fs::write(two.path().join("config"), own(two.path(), second_at))?;
     let second = Node::restart_with(two.path(), &join).await?;
     let status = second.mtactl(&["cluster", "status"]).await?;
     ensure!(status.contains("\nn2 ") && !status.contains("\nn3 "), "{status}");
-    // The first remembers who led, but it must not be sent mail that nobody would take.
-    eventually("the second to lead", async || {
+    // The first node still remembers the old leader, but must report that it is not ready, because
+    // no node could store its mail.
+    eventually("the second node to become leader", async || {
         first.mtactl(&["cluster", "transfer", "p0", "n2"]).await.ok()
     })
     .await?;
     second.kill().await?;
-    eventually("the first to know that it is alone", async || {
+    eventually("the first node to detect the loss of quorum", async || {
         let health = first.ask_health("/health/ready").await.ok()?;
         health.contains("no partition has a leader").then_some(())
     })
     .await?;
-    // Two of two must agree on who leads: it could not hand over now.
+    // Kill the node: without the second of two voters, it could not transfer leadership in a
+    // graceful stop.
     first.kill().await
 }
 
-/// The commands of the first block of `docs/cluster.md`, on other addresses.
+/// Runs the commands in the first code block of `docs/cluster.md`, on other loopback addresses.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_commands_for_three_nodes_on_one_machine_make_a_cluster() -> Result<()> {
+async fn the_documented_commands_create_a_three_node_cluster() -> Result<()> {
     let directory = TempDir::new()?;
     let page = include_str!("../../docs/cluster.md");
     let commands = page.split("```\n").nth(1).context("there are no commands")?;
@@ -161,7 +164,7 @@ async fn the_commands_for_three_nodes_on_one_machine_make_a_cluster() -> Result<
         said().contains("Can lose: any one of n1 n2 n3").then_some(())
     });
     let made = made.await.with_context(said);
-    rustix::process::kill_process_group(group.context("it has ended")?, Signal::KILL)?;
+    rustix::process::kill_process_group(group.context("the shell has exited")?, Signal::KILL)?;
     shell.wait().await?;
     made
 }

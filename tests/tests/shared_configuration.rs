@@ -1,5 +1,5 @@
-//! The configuration that nodes share, on one node: pushed, refused, rolled back, and in force
-//! again after a restart.
+//! Tests of the shared configuration on one node: push, rejection, rollback, and persistence across
+//! a restart.
 
 use std::path::Path;
 use std::process::Output;
@@ -18,7 +18,8 @@ fn limit(n: u32) -> String {
     format!("<domain *>\n max-smtp-out {n}\n</domain>\n")
 }
 
-/// A node with everything in one file, and in `cluster.conf` what it is to share.
+/// Starts a node with its whole configuration in one file, and writes the configuration to be
+/// shared to `cluster.conf`.
 async fn node(directory: &TempDir) -> Result<Node> {
     let place = directory.path();
     std::fs::create_dir(place.join("conf.d"))?;
@@ -30,13 +31,13 @@ async fn node(directory: &TempDir) -> Result<Node> {
 
 async fn in_force(node: &Node) -> Result<String> {
     let settings = node.mtactl(&["show", "settings", "x.example"]).await?;
-    // The virtual MTA's own limit comes first, the queue's after it.
+    // The output lists the virtual MTA's limit first and the queue's limit last.
     let limit = |line: &&str| line.trim_start().starts_with("max-smtp-out ");
     let line = settings.lines().rfind(limit).unwrap_or_default();
     Ok(line.split_whitespace().collect::<Vec<_>>().join(" "))
 }
 
-/// What `mtactl` printed, which failed.
+/// Runs `mtactl`, expects it to fail, and returns its output.
 async fn refused(node: &Node, arguments: &[&str]) -> Result<String> {
     match node.mtactl(arguments).await {
         Ok(printed) => anyhow::bail!("mtactl {} did not fail: {printed}", arguments.join(" ")),
@@ -49,7 +50,7 @@ async fn mtad(arguments: &[&str], directory: &Path) -> Result<Output> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pushed_configuration_is_in_force_at_once_and_after_a_restart() -> Result<()> {
+async fn a_pushed_configuration_applies_at_once_and_after_a_restart() -> Result<()> {
     let directory = TempDir::new()?;
     let node = node(&directory).await?;
     let file = directory.path().join("cluster.conf").display().to_string();
@@ -67,7 +68,7 @@ async fn a_pushed_configuration_is_in_force_at_once_and_after_a_restart() -> Res
     ensure!(limit_now.contains("max-smtp-out 7"), "{limit_now}");
     ensure!(limit_now.contains("cluster@1/conf.d/limits.conf:2"), "{limit_now}");
 
-    // What stays in the node's file would not be a configuration by itself.
+    // The rest of the node's file would not be a valid configuration by itself.
     let own = format!("{}{LISTENER}", base_config(directory.path()));
     std::fs::write(directory.path().join("config"), own)?;
     let said = node.mtactl(&["reload"]).await?;
@@ -81,7 +82,7 @@ async fn a_pushed_configuration_is_in_force_at_once_and_after_a_restart() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_push_leaves_everything_as_it_was() -> Result<()> {
+async fn a_rejected_push_changes_nothing() -> Result<()> {
     let directory = TempDir::new()?;
     let node = node(&directory).await?;
     let file = directory.path().join("cluster.conf").display().to_string();
@@ -89,7 +90,7 @@ async fn a_refused_push_leaves_everything_as_it_was() -> Result<()> {
         ("log-file x\n", "cluster.conf:1:1: error: `log-file` is node-local"),
         ("<domain *>\n max-smtp-out x\n</domain>\n", "cluster.conf:2:15: error:"),
         ("include gone.conf\n", "cluster.conf:1:9: error: gone.conf cannot be read"),
-        // The node's own listener names a source that is shared from then on.
+        // The node's own listener refers to a source that the shared configuration must now define.
         ("postmaster a@example.com\n", "config:6:9: error: source `customers` does not exist"),
     ] {
         std::fs::write(&file, text)?;
@@ -173,7 +174,7 @@ async fn a_node_that_cannot_use_the_active_version_starts_with_an_older_one() ->
 }
 
 #[tokio::test]
-async fn one_file_becomes_two_that_are_good_together() -> Result<()> {
+async fn split_config_produces_a_valid_pair_of_files() -> Result<()> {
     let directory = TempDir::new()?;
     let place = directory.path();
     let whole = format!("{}{LISTENER}{CLUSTER}{}", base_config(place), limit(3));
@@ -194,7 +195,8 @@ async fn one_file_becomes_two_that_are_good_together() -> Result<()> {
     let errors = String::from_utf8_lossy(&again.stderr).into_owned();
     ensure!(errors.contains("is there already"), "{errors}");
 
-    // Beside it, too: what it includes stays as it is, and nothing else is overwritten.
+    // Splitting into the same directory also works: included files stay as they are, and no other
+    // file is overwritten.
     let done = mtad(&["--split-config", "whole", "--out", "."], place).await?;
     ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     assert_eq!(std::fs::read_to_string(place.join("conf.d/x.conf"))?, "relay-domain x.example\n");

@@ -1,5 +1,5 @@
-//! The configuration that nodes share, on three nodes: a new member takes it, all switch together,
-//! one that finds an error keeps all from switching, and one that was away follows.
+//! Tests of the shared configuration on three nodes: a new member receives it, all nodes switch
+//! together, an error on one node blocks the switch, and a node that was down catches up.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -9,7 +9,8 @@ use convoy_tests::node::{Node, base_config, eventually};
 use convoy_tests::programs::free_port;
 use tempfile::TempDir;
 
-/// What is about the machine. Alone it is no configuration: the source is shared.
+/// The node-local configuration. It is not valid by itself, because its source is defined in the
+/// shared one.
 fn own(directory: &Path, cluster: SocketAddr) -> String {
     format!(
         "{}queue-partitions 2\ncluster-listener {cluster}\n\
@@ -28,7 +29,7 @@ fn shared(limit: u32, more: &str) -> String {
 struct Three {
     directories: Vec<TempDir>,
     nodes: Vec<Option<Node>>,
-    /// The shared configuration as it lies beside the first node.
+    /// The path of the shared configuration file, in the first node's directory.
     file: String,
 }
 
@@ -51,8 +52,8 @@ impl Three {
             let (path, port) = (directory.path(), free_port()?);
             let here = SocketAddr::from(([127, 0, 0, 1], port));
             std::fs::write(path.join("config"), own(path, here))?;
-            let first = nodes[0].as_ref().context("the first node runs")?;
-            // The node that joined before may be changing who leads.
+            let first = nodes[0].as_ref().context("the first node is not running")?;
+            // The previous join may still be moving leadership, so retry.
             let token =
                 eventually("a token", async || first.mtactl(&["cluster", "token"]).await.ok())
                     .await?;
@@ -74,7 +75,7 @@ impl Three {
         Ok(line.split_whitespace().nth(1).unwrap_or_default().to_owned())
     }
 
-    /// Pushes by way of a node; what it says, whether or not it did.
+    /// Pushes a configuration through node `by`. Returns whether that succeeded, and the output.
     async fn push(&self, by: usize, text: &str, more: &[&str]) -> Result<(bool, String)> {
         std::fs::write(&self.file, text)?;
         let arguments = [&["config", "push", &self.file][..], more].concat();
@@ -86,10 +87,10 @@ impl Three {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_nodes_switch_or_none_and_whoever_was_away_follows() -> Result<()> {
+async fn a_push_applies_to_all_nodes_or_none_and_a_stopped_node_catches_up() -> Result<()> {
     let mut three = Three::start().await?;
     for n in 0..3 {
-        ensure!(three.limit(n).await? == "7", "node {n} did not take what is shared");
+        ensure!(three.limit(n).await? == "7", "node {n} did not apply the shared configuration");
     }
     let (done, said) = three.push(1, &shared(9, ""), &[]).await?;
     ensure!(done && said.contains("Version 2 is active: 3 nodes run with it."), "{said}");
@@ -97,7 +98,7 @@ async fn all_nodes_switch_or_none_and_whoever_was_away_follows() -> Result<()> {
         ensure!(three.limit(n).await? == "9", "node {n} did not switch");
     }
 
-    // A file that only some of them have.
+    // A file that exists on only some of the nodes.
     let pem = rcgen::generate_simple_self_signed(vec!["ca.example".to_owned()])?.cert.pem();
     for directory in &three.directories[..2] {
         std::fs::write(directory.path().join("roots.pem"), &pem)?;
@@ -116,7 +117,7 @@ async fn all_nodes_switch_or_none_and_whoever_was_away_follows() -> Result<()> {
     let (done, said) = three.push(0, &shared(11, ""), &[]).await?;
     ensure!(!done && said.contains("n3") && said.contains("--skip-unreachable"), "{said}");
     ensure!(three.limit(0).await? == "9");
-    // The two that are left may have to elect a leader first.
+    // The two remaining nodes may have to elect a leader first.
     let skipped = eventually("a push by two of three nodes", async || {
         let pushed = three.push(0, &shared(11, ""), &["--skip-unreachable"]).await.ok()?;
         pushed.0.then_some(pushed.1)
@@ -125,7 +126,7 @@ async fn all_nodes_switch_or_none_and_whoever_was_away_follows() -> Result<()> {
     ensure!(skipped.contains("2 nodes run with it. 1 node does not answer."), "{skipped}");
     let back = Node::restart(three.directories[2].path()).await?;
     three.nodes[2] = Some(back);
-    eventually("the node that was away to follow", async || {
+    eventually("the restarted node to catch up", async || {
         (three.limit(2).await.ok()? == "11").then_some(())
     })
     .await?;

@@ -1,5 +1,5 @@
-//! What nodes share about TLS: tickets of one node that are good on the others, hosts whose TLS is
-//! broken, and what happened lately; and sessions towards other servers that are resumed.
+//! Tests of the TLS state that nodes share: session tickets that are valid on every node, hosts
+//! with broken TLS, and recent statistics. Also tests outbound session resumption.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -27,7 +27,7 @@ async fn found(directory: &TempDir, nodes: u8, shared: &str) -> Result<Cluster> 
     Cluster::found(Plan::new(nodes, directory.path(), shared)).await
 }
 
-/// A session by `openssl s_client`; gives whether it resumed an earlier one.
+/// Runs a session with `openssl s_client`, and returns whether it resumed an earlier one.
 async fn resumes(node: SocketAddr, words: &[&str], directory: &Path) -> Result<bool> {
     let mut child = Command::new("openssl")
         .args(["s_client", "-starttls", "smtp", "-ign_eof", "-crlf", "-connect"])
@@ -41,10 +41,10 @@ async fn resumes(node: SocketAddr, words: &[&str], directory: &Path) -> Result<b
         .spawn()
         .context("this test needs the program openssl")?;
     let mut input = child.stdin.take().context("no standard input")?;
-    // The answers bring the tickets of TLS 1.3.
+    // TLS 1.3 tickets arrive together with the replies.
     input.write_all(b"EHLO client.example\nQUIT\n").await?;
     let output = tokio::time::timeout(std::time::Duration::from_secs(30), child.wait_with_output());
-    let output = output.await.context("s_client did not end")??;
+    let output = output.await.context("s_client timed out")??;
     let text = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
     match (text.contains("\nReused, TLSv1."), text.contains("\nNew, TLSv1.")) {
@@ -65,10 +65,10 @@ async fn a_session_that_one_node_began_is_resumed_by_another() -> Result<()> {
     for version in ["-tls1_2", "-tls1_3"] {
         let begin = [version, "-sess_out", "session.pem"];
         let resume = [version, "-sess_in", "session.pem"];
-        // A node that has just joined hears of the secret in its own time.
+        // A node that has just joined receives the ticket secret asynchronously.
         eventually("the other node to resume", async || {
             let began = resumes(one, &begin, directory.path()).await.ok()?;
-            assert!(!began, "{version}: there was nothing to resume");
+            assert!(!began, "{version}: the first session must not be a resumption");
             resumes(other, &resume, directory.path()).await.ok()?.then_some(())
         })
         .await
@@ -78,7 +78,7 @@ async fn a_session_that_one_node_began_is_resumed_by_another() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_alone_resumes_after_a_restart() -> Result<()> {
+async fn a_standalone_node_resumes_sessions_after_a_restart() -> Result<()> {
     let directory = TempDir::new()?;
     let path = directory.path().join("server.pem");
     Authority::new("test")?.issue(&["localhost"])?.write(&path)?;
@@ -99,16 +99,16 @@ async fn a_node_alone_resumes_after_a_restart() -> Result<()> {
     node.stop().await?;
     let node = Node::restart(directory.path()).await?;
     let address = node.listeners[0];
-    ensure!(resumes(address, &resume, directory.path()).await?, "the secret was lost");
+    ensure!(resumes(address, &resume, directory.path()).await?, "the ticket secret was lost");
     node.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_whose_tls_broke_on_one_node_is_spared_by_all_until_it_is_forgotten() -> Result<()> {
+async fn all_nodes_skip_tls_for_a_broken_host_until_it_is_forgotten() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::BrokenHandshake)).await?;
     let directory = TempDir::new()?;
     let shared = format!(
-        // A session for each message, so that they can be counted.
+        // One session per message, so that sessions can be counted.
         "<domain *>\n smtp-hosts [127.0.0.1]:{}\n use-starttls yes\n \
          max-msg-per-connection 1\n</domain>\n",
         sink.address.port()
@@ -117,7 +117,7 @@ async fn a_host_whose_tls_broke_on_one_node_is_spared_by_all_until_it_is_forgott
     cluster.give(0, "first@broken.example").await?;
     sink.wait_for(1).await;
     for by in 0..3 {
-        let known = eventually("all nodes to know", async || {
+        let known = eventually("all nodes to list the broken host", async || {
             let known = cluster.json(by, &["tls", "broken"]).await.ok()?;
             (known["host"][0]["onlyNode"] == 0).then_some(known)
         })
@@ -132,12 +132,12 @@ async fn a_host_whose_tls_broke_on_one_node_is_spared_by_all_until_it_is_forgott
         cluster.give(by, &format!("user{by}@broken.example")).await?;
     }
     sink.wait_for(4).await;
-    assert_eq!(sink.handshakes_failed(), 1, "another node tried again");
+    assert_eq!(sink.handshakes_failed(), 1, "another node attempted a handshake");
 
     let said = cluster.mtactl(1, &["tls", "forget", "127.0.0.1"]).await?;
     ensure!(said.contains("1 host forgotten"), "{said}");
     for by in 0..3 {
-        eventually("all nodes to have forgotten", async || {
+        eventually("all nodes to forget the broken host", async || {
             let known = cluster.json(by, &["tls", "broken"]).await.ok()?;
             known["host"].as_array()?.is_empty().then_some(())
         })
@@ -149,7 +149,7 @@ async fn a_host_whose_tls_broke_on_one_node_is_spared_by_all_until_it_is_forgott
 
     let lately = cluster.json(2, &["show", "tls", "broken.example"]).await?;
     let domain = &lately["domain"][0];
-    // A session may have found nothing left to send.
+    // At least five, because an extra session may have found nothing left to send.
     ensure!(domain["sessions"].as_u64() >= Some(5), "{lately}");
     assert_eq!((&domain["encrypted"], &domain["clear"]), (&Value::from(0), &domain["sessions"]));
     assert_eq!(domain["inClear"]["handshake failed"], 2, "{lately}");
@@ -158,8 +158,8 @@ async fn a_host_whose_tls_broke_on_one_node_is_spared_by_all_until_it_is_forgott
     Ok(())
 }
 
-/// A node that sends each message over a connection of its own to a server that has to prove
-/// itself; to `resumes.example` it resumes sessions.
+/// Starts a node that sends each message over a new connection and verifies the server's
+/// certificate. It resumes sessions only for `resumes.example`.
 async fn sender(directory: &TempDir, authority: &Authority, sink: &Sink) -> Result<Node> {
     let roots = directory.path().join("roots.pem");
     std::fs::write(&roots, authority.pem())?;
@@ -176,8 +176,8 @@ async fn sender(directory: &TempDir, authority: &Authority, sink: &Sink) -> Resu
     Node::start(directory.path(), &config).await
 }
 
-/// Sends three messages, each when the connection of the one before has ended, so that it can
-/// resume that one's session.
+/// Sends three messages, each after the previous connection has closed, so that it can resume that
+/// connection's session.
 async fn send_three(node: &Node, sink: &Sink, domain: &str) -> Result<()> {
     let before = sink.messages().len();
     for n in 0..3 {
@@ -192,12 +192,12 @@ async fn send_three(node: &Node, sink: &Sink, domain: &str) -> Result<()> {
     Ok(())
 }
 
-/// What `show tls` says of a domain.
+/// The `show tls` statistics of a domain.
 async fn lately(node: &Node, domain: &str) -> Result<Value> {
     Ok(node.json(&["show", "tls", domain]).await?["domain"][0].clone())
 }
 
-/// Keeps the sessions of a server that falls over when it is offered one.
+/// A server-side session store that panics when a client tries to resume.
 #[derive(Debug, Default)]
 struct Stumbling(AtomicUsize);
 
@@ -212,7 +212,7 @@ impl StoresServerSessions for Stumbling {
 
     fn take(&self, _: &[u8]) -> Option<Vec<u8>> {
         self.0.fetch_add(1, Ordering::SeqCst);
-        panic!("the server falls over");
+        panic!("simulated server failure on resumption");
     }
 
     fn can_cache(&self) -> bool {
@@ -230,21 +230,21 @@ async fn a_server_that_cannot_resume_gets_a_full_handshake_at_once() -> Result<(
     let directory = TempDir::new()?;
     let node = sender(&directory, &authority, &sink).await?;
     send_three(&node, &sink, "resumes.example").await?;
-    ensure!(sink.messages().iter().all(|message| message.encrypted), "something went in clear");
-    assert_eq!(sessions.0.load(Ordering::SeqCst), 1, "it was offered a session again");
+    ensure!(sink.messages().iter().all(|message| message.encrypted), "a message was sent in plaintext");
+    assert_eq!(sessions.0.load(Ordering::SeqCst), 1, "the node tried to resume again");
     let domain = lately(&node, "resumes.example").await?;
     let counts = [&domain["encrypted"], &domain["resumed"], &domain["failed"]];
     assert_eq!(counts, [3, 0, 0], "{domain}");
     assert_eq!(domain["failure"][0]["kind"], "session not resumed", "{domain}");
-    // Nothing was put off, and the host's TLS is not taken for broken.
-    ensure!(rows::read(directory.path(), "acct")?.is_empty(), "a message had to wait");
+    // Nothing was deferred, and the host's TLS is not marked as broken.
+    ensure!(rows::read(directory.path(), "acct")?.is_empty(), "a message was deferred");
     let broken = node.json(&["tls", "broken"]).await?;
     assert_eq!(broken["host"], serde_json::json!([]), "{broken}");
     node.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_resumed_session_has_the_verdict_of_its_full_handshake() -> Result<()> {
+async fn a_resumed_session_keeps_the_verification_result_of_its_full_handshake() -> Result<()> {
     let authority = Authority::new("ours")?;
     let tls = authority.issue(&["127.0.0.1"])?.server_config(None)?;
     let sink = Sink::start(Behaviour::new(Tls::Offered(tls))).await?;

@@ -1,5 +1,5 @@
-//! Directives that each change little: forwarding, refusals while relaying is being set up, senders that
-//! are checked on the way out, and a line in the log for each message.
+//! Tests of minor directives: alias expansion, `relay-debug`, outbound SPF checks, and a log line
+//! for each message.
 
 use std::collections::HashMap;
 
@@ -11,7 +11,7 @@ use convoy_tests::sink::{Behaviour, Sink, Tls};
 use tempfile::TempDir;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mail_is_forwarded_and_goes_out_where_its_sender_allows_it() -> Result<()> {
+async fn aliases_are_expanded_and_outbound_spf_is_enforced() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let names = dns::serve(HashMap::from([
         ("good.test", Entry::Text("v=spf1 ip4:127.0.0.1 -all")),
@@ -45,13 +45,13 @@ async fn mail_is_forwarded_and_goes_out_where_its_sender_allows_it() -> Result<(
     let messages = sink.wait_for(1).await;
     ensure!(messages.len() == 1 && messages[0].recipients.len() == 1, "{messages:?}");
     let line = "bytes from <a@good.test> to <office@x.example>: 1 delivered";
-    eventually("the line", async || node.log().contains(line).then_some(())).await?;
+    eventually("the log line for the message", async || node.log().contains(line).then_some(())).await?;
 
     let reply = session.message("a@bad.test", &to[1..], "Subject: two\n\nhello").await?;
     ensure!(reply.code == 250, "{reply:?}");
     let bounced = node.row("b", "office@x.example").await?;
     ensure!(bounced["dsnStatus"].starts_with("5.7.23"), "{bounced:?}");
     ensure!(bounced["dsnDiag"].contains("SPF of bad.test for 127.0.0.1 is fail"), "{bounced:?}");
-    ensure!(sink.messages().len() == 1, "it was sent");
+    ensure!(sink.messages().len() == 1, "the message was sent although SPF failed");
     node.stop().await
 }

@@ -1,5 +1,5 @@
-//! What a node does between SIGTERM and its end: it hands over at once, and does not wait for
-//! others that are gone.
+//! Tests of graceful shutdown: after SIGTERM, a node transfers leadership at once and does not wait
+//! for nodes that are down.
 
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use convoy_tests::test_run::{Setting, Target, Trial};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-/// The longest transaction.
+/// The duration of the longest transaction.
 const SLOWEST: Duration = Duration::from_millis(1500);
-/// Until others lead, on a machine that does much else meanwhile.
+/// How long the leadership transfer may take, allowing for a busy machine.
 const HANDED: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(120);
 
 async fn three(directory: &TempDir, delay: Duration) -> Result<Trial> {
     let target = Target {
         domain: "slow.example".to_owned(),
-        // Much more waits than is sent.
+        // A low limit, so that most mail stays queued.
         directives: " max-smtp-out 3".to_owned(),
         encrypted: false,
         manner: Manner { delay: delay / 2..=delay, ..Manner::default() },
@@ -33,20 +33,20 @@ async fn three(directory: &TempDir, delay: Duration) -> Result<Trial> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopping_node_hands_over_at_once_and_nothing_is_sent_twice() -> Result<()> {
+async fn a_stopping_node_transfers_leadership_at_once_without_duplicates() -> Result<()> {
     let directory = TempDir::new()?;
     let mut trial = three(&directory, SLOWEST).await?;
     let mut load = trial.load(60);
     load.pace = Pace::Open(20.0);
     load.retries = 20;
     let source = trial.send(load);
-    eventually("a queue", async || (source.accepted() >= 50).then_some(())).await?;
+    eventually("a backlog", async || (source.accepted() >= 50).then_some(())).await?;
     let status = trial.cluster.status().await?;
-    let id = status.leader("p0").context("nobody leads p0")?.to_owned();
+    let id = status.leader("p0").context("p0 has no leader")?.to_owned();
     let node = trial.cluster.by_id(&id).context("no such node")?;
     let asked = (0..3).find(|by| *by != node).context("no other node")?;
 
-    // A client in the middle of a message holds up the end, and nothing else.
+    // A client in the middle of a message delays the exit, but not the leadership transfer.
     let mut lingering = Client::connect(trial.cluster.member(node).smtp).await?;
     lingering.ehlo().await?;
     lingering.send("MAIL FROM:<sender@client.example>").await?;
@@ -58,14 +58,14 @@ async fn a_stopping_node_hands_over_at_once_and_nothing_is_sent_twice() -> Resul
         Some(status.led_by(&id).len())
     };
     trial.cluster.signal_stop(node)?;
-    eventually("others to lead", async || (led().await == Some(0)).then_some(())).await?;
+    eventually("other nodes to take over leadership", async || (led().await == Some(0)).then_some(())).await?;
     let handed = begun.elapsed();
-    ensure!(handed < HANDED + SLOWEST, "handed over after {handed:?}");
+    ensure!(handed < HANDED + SLOWEST, "the leadership transfer took {handed:?}");
     drop(lingering);
     trial.cluster.wait_ended(node).await?;
 
     trial.cluster.restart(node).await?;
-    let sent = tokio::time::timeout(PATIENCE, source.finish()).await.context("sending hangs")?;
+    let sent = tokio::time::timeout(PATIENCE, source.finish()).await.context("sending timed out")?;
     let missing = trial.settle(&sent, PATIENCE).await;
     ensure!(missing.is_empty(), "not delivered: {missing:?}");
     let judgement = judge(&trial.history(sent).await?, Tolerance::default());
@@ -75,15 +75,15 @@ async fn a_stopping_node_hands_over_at_once_and_nothing_is_sent_twice() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_node_of_three_stops_soon_and_says_what_it_keeps() -> Result<()> {
+async fn the_last_node_stops_promptly_and_logs_the_groups_without_quorum() -> Result<()> {
     let directory = TempDir::new()?;
     let mut trial = three(&directory, SLOWEST).await?;
     let mut load = trial.load(30);
     load.retries = 0;
     let source = trial.send(load);
-    eventually("a queue", async || (source.accepted() >= 20).then_some(())).await?;
+    eventually("a backlog", async || (source.accepted() >= 20).then_some(())).await?;
     let status = trial.cluster.status().await?;
-    let id = status.leader("p0").context("nobody leads p0")?.to_owned();
+    let id = status.leader("p0").context("p0 has no leader")?.to_owned();
     let last = trial.cluster.by_id(&id).context("no such node")?;
     for node in (0..3).filter(|node| *node != last) {
         trial.cluster.kill(node).await?;
@@ -95,7 +95,7 @@ async fn the_last_node_of_three_stops_soon_and_says_what_it_keeps() -> Result<()
     ensure!(took < Duration::from_secs(30), "stopped after {took:?}");
     let log = std::fs::read_to_string(trial.cluster.member(last).directory.join("mtad.log"))?;
     let said = log.lines().find(|line| line.contains("no majority answers for"));
-    let said = said.with_context(|| format!("it does not say what it keeps:\n{log}"))?;
+    let said = said.with_context(|| format!("the log does not name the groups without a quorum:\n{log}"))?;
     ensure!(said.contains("p0") && log.contains("mtad stopped"), "{said}");
     Ok(())
 }

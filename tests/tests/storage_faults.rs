@@ -1,4 +1,4 @@
-//! A short selection of the storage matrix of `make chaos`.
+//! A short subset of the storage fault matrix of `make chaos`.
 
 use anyhow::{Result, anyhow, ensure};
 use convoy_tests::chaos::storage::{Cell, Fault, File, Interruption, Phase, Role, Signal};
@@ -7,7 +7,7 @@ async fn check(cell: Cell) -> Result<()> {
     let judgement = cell.run(0).await.judgement.map_err(|why| anyhow!("{}: {why}", cell.name()))?;
     let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();
     ensure!(broken.is_empty(), "{}\n{:?}", broken.join("\n"), judgement.figures);
-    ensure!(judgement.figures.delivered > 100, "hardly any mail: {:?}", judgement.figures);
+    ensure!(judgement.figures.delivered > 100, "too little mail was delivered: {:?}", judgement.figures);
     Ok(())
 }
 
@@ -27,12 +27,12 @@ async fn a_single_node_restores_a_deleted_identity() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_with_a_truncated_log_is_refilled() -> Result<()> {
+async fn a_member_with_a_truncated_log_is_rebuilt_from_its_peers() -> Result<()> {
     check(Cell::Replicated(File::Log, Fault::Truncate)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_with_a_zeroed_page_in_a_table_is_refilled() -> Result<()> {
+async fn a_member_with_a_zeroed_page_in_a_table_is_rebuilt_from_its_peers() -> Result<()> {
     check(Cell::Replicated(File::Table, Fault::Zero)).await
 }
 

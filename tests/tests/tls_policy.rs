@@ -1,4 +1,5 @@
-//! What the STARTTLS directives promise, against servers that offer, refuse, break and verify.
+//! Tests of the STARTTLS directives against servers that offer TLS, refuse it, break the handshake
+//! or require a client certificate.
 
 use anyhow::{Result, ensure};
 use convoy_tests::certificates::Authority;
@@ -7,8 +8,8 @@ use convoy_tests::rows;
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use tempfile::TempDir;
 
-/// A node that relays for loopback and accounts deliveries, bounces and transient failures, plus
-/// the sections of one test.
+/// Starts a node that relays for loopback and records deliveries, bounces and transient failures,
+/// with the test's own `sections` added.
 async fn node(directory: &TempDir, sections: &str) -> Result<Node> {
     let config = format!(
         "smtp-listener 127.0.0.1:0\n\
@@ -26,7 +27,7 @@ fn domain(name: &str, sink: &Sink, rest: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn opportunistic_encrypts_when_it_can_and_else_sends_in_clear_at_once() -> Result<()> {
+async fn opportunistic_tls_encrypts_if_possible_and_falls_back_to_plaintext_at_once() -> Result<()> {
     let authority = Authority::new("test")?;
     let tls = authority.issue(&["127.0.0.1"])?.server_config(None)?;
     let offers = Sink::start(Behaviour::new(Tls::Offered(tls))).await?;
@@ -43,7 +44,8 @@ async fn opportunistic_encrypts_when_it_can_and_else_sends_in_clear_at_once() ->
         ("silent.example", &silent, false),
         ("refuses.example", &refuses, false),
         ("broken.example", &broken, false),
-        // It wants a certificate, which under TLS 1.3 comes out only after the handshake.
+        // This server requires a client certificate, which TLS 1.3 reveals only after the
+        // handshake.
         ("demands.example", &demands, false),
     ];
     for (name, sink, _) in &cases {
@@ -57,15 +59,15 @@ async fn opportunistic_encrypts_when_it_can_and_else_sends_in_clear_at_once() ->
         assert_eq!(row["dlvTlsProtocol"].is_empty(), !encrypted, "{name}");
         assert_eq!(row["dlvTlsCipher"].is_empty(), !encrypted, "{name}");
         assert_eq!(sink.messages()[0].encrypted, *encrypted, "{name}");
-        // The log gives the reason in the same words.
+        // The log gives the same reason as the accounting row.
         let words = format!("tls:{}", row["dlvTlsVerdict"]);
         eventually(&words, async || node.log().contains(&words).then_some(())).await?;
     }
     let transient = rows::read(&node.directory, "acct")?;
-    ensure!(transient.iter().all(|row| row["type"] == "d"), "clear was not the same attempt");
+    ensure!(transient.iter().all(|row| row["type"] == "d"), "the fallback to plaintext must happen within the same attempt");
     assert_eq!(broken.handshakes_failed(), 1);
 
-    // The host whose handshake failed is remembered: the next message is not offered TLS there.
+    // The failed handshake is remembered, so the next message to that host does not try TLS.
     node.give("again@broken.example", "").await?;
     node.row("d", "again@broken.example").await?;
     assert_eq!(broken.handshakes_failed(), 1);
@@ -73,7 +75,7 @@ async fn opportunistic_encrypts_when_it_can_and_else_sends_in_clear_at_once() ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn required_never_sends_in_clear_and_says_which_step_failed() -> Result<()> {
+async fn required_tls_never_sends_plaintext_and_reports_the_failed_step() -> Result<()> {
     let silent = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let refuses = Sink::start(Behaviour::new(Tls::Refused("454 4.7.0 not now".into()))).await?;
     let broken = Sink::start(Behaviour::new(Tls::BrokenHandshake)).await?;
@@ -100,7 +102,7 @@ async fn required_never_sends_in_clear_and_says_which_step_failed() -> Result<()
             .find_row(name, |row| row["type"].starts_with('t') && row["queue"].starts_with(name))
             .await?;
         ensure!(row["dsnStatus"].starts_with("4.7."), "{name}: {}", row["dsnStatus"]);
-        ensure!(sink.messages().is_empty(), "{name}: a message came in clear");
+        ensure!(sink.messages().is_empty(), "{name}: a message arrived in plaintext");
         reasons.push(row["dsnDiag"].clone());
     }
     reasons.dedup();
@@ -111,7 +113,7 @@ async fn required_never_sends_in_clear_and_says_which_step_failed() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_certificate_opens_a_server_that_demands_one() -> Result<()> {
+async fn a_client_certificate_is_presented_to_a_server_that_requires_one() -> Result<()> {
     let authority = Authority::new("test")?;
     let config = authority.issue(&["127.0.0.1"])?.server_config(Some(&authority))?;
     let sink = Sink::start(Behaviour::new(Tls::Offered(config))).await?;
@@ -126,7 +128,7 @@ async fn a_client_certificate_opens_a_server_that_demands_one() -> Result<()> {
     node.give("user@secure.example", "").await?;
     let row = node.row("d", "user@secure.example").await?;
     assert_eq!(row["dlvTlsProtocol"], "TLSv1.3");
-    ensure!(sink.messages()[0].client_certificate, "no certificate was shown");
+    ensure!(sink.messages()[0].client_certificate, "no client certificate was presented");
     node.stop().await
 }
 
@@ -163,11 +165,11 @@ async fn a_ca_file_turns_on_verification_of_chain_and_name() -> Result<()> {
             .await?;
         ensure!(transient["dsnStatus"].starts_with("4.7."), "{transient:?}");
     }
-    ensure!(wrong_name.messages().is_empty() && untrusted.messages().is_empty(), "it was sent");
+    ensure!(wrong_name.messages().is_empty() && untrusted.messages().is_empty(), "mail was sent to an unverified server");
 
     node.give("user@tolerant.example", "").await?;
     let delivery = node.row("d", "user@tolerant.example").await?;
-    ensure!(delivery["dlvTlsProtocol"].is_empty(), "encrypted to a stranger: {delivery:?}");
+    ensure!(delivery["dlvTlsProtocol"].is_empty(), "TLS was used with an unverified server: {delivery:?}");
     ensure!(!untrusted.messages()[0].encrypted, "the sink saw TLS");
     node.stop().await
 }

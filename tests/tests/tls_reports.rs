@@ -1,5 +1,5 @@
-//! TLS reports of a cluster: what all nodes have counted of a domain on a day is one report, and a
-//! verifier that others wrote (dkimpy) finds its signature good for a report.
+//! Tests TLS reporting in a cluster: the daily counts of all nodes for a domain go into one report,
+//! and an independent verifier (dkimpy) accepts its signature for the `tlsrpt` service.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -15,9 +15,9 @@ use convoy_tests::sink::{Behaviour, Received, Sink, Tls};
 use convoy_tlsrpt::carry;
 use tempfile::TempDir;
 
-/// A day, and the hours after its end within which reports are sent.
+/// One day, plus the hours after its end within which reports are sent.
 const LATER_MS: i64 = (24 * 60 + 4 * 60 + 20) * 60_000;
-/// Nodes look for reports every minute.
+/// Nodes check for due reports once a minute.
 const PATIENCE: Duration = Duration::from_secs(150);
 
 async fn found(directory: &TempDir, sink: &Sink, key: &str) -> Result<Cluster> {
@@ -46,14 +46,14 @@ fn is_report(message: &Received) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_three_nodes_have_counted_goes_out_in_one_report() -> Result<()> {
+async fn the_counts_of_three_nodes_are_sent_in_one_report() -> Result<()> {
     let tls = Authority::new("test")?.issue(&["127.0.0.1"])?.server_config(None)?;
     let sink = Sink::start(Behaviour::new(Tls::Offered(tls))).await?;
     let directory = TempDir::new()?;
-    // A key that is declared for reports and nothing else.
+    // A key that is published only for TLS reports.
     let mut workshop = Workshop::new()?;
     let key = workshop.key("reports", "sender.test", "rsa:2048").await?;
-    let record = workshop.records.get_mut("reports._domainkey.sender.test").context("a record")?;
+    let record = workshop.records.get_mut("reports._domainkey.sender.test").context("no DNS record")?;
     *record = record.replace("v=DKIM1;", "v=DKIM1; s=tlsrpt;");
     let cluster = found(&directory, &sink, &key).await?;
     let mut sent = 0;
@@ -69,8 +69,8 @@ async fn what_three_nodes_have_counted_goes_out_in_one_report() -> Result<()> {
         let here = cluster.json(by, &["--local", "show", "tls", "receiver.test"]).await?;
         counting += usize::from(here["domain"][0]["encrypted"].as_u64() > Some(0));
     }
-    ensure!(counting > 1, "all sessions were those of one node");
-    // Each node has told the others within seconds.
+    ensure!(counting > 1, "all sessions were made by one node");
+    // Each node publishes its counts to the others within seconds.
     eventually("all counts", async || {
         let preview = cluster.json(0, &["tlsrpt", "preview", "receiver.test"]).await.ok()?;
         let counted = &preview["policies"][0]["summary"]["total-successful-session-count"];
@@ -82,16 +82,16 @@ async fn what_three_nodes_have_counted_goes_out_in_one_report() -> Result<()> {
         Control::of(&cluster.member(by).directory)?.shift_wall(LATER_MS)?;
     }
     let messages = tokio::time::timeout(PATIENCE, sink.wait_for(sent + 1)).await;
-    let messages = messages.context("no report came")?;
-    let message = messages.iter().find(|message| is_report(message)).context("another mail")?;
+    let messages = messages.context("no report arrived")?;
+    let message = messages.iter().find(|message| is_report(message)).context("the new message is not a report")?;
     let said = workshop.verify_as(Kind::TlsReport, [message.data.as_slice()]).await?;
     assert_eq!(said, [[true]], "{}", String::from_utf8_lossy(&message.data));
     let report = carry::open(&message.data)?;
     let [policy] = &report.policies[..] else { anyhow::bail!("{report:?}") };
     assert_eq!((policy.successful, policy.failed), (u64::try_from(sent)?, 0), "{report:?}");
-    // Every node knows that it is done.
+    // Every node must know that the report was sent.
     for by in 0..3 {
-        eventually("the end of the report", async || {
+        eventually("the report to be marked as sent", async || {
             let listed = cluster.json(by, &["tlsrpt", "list", "receiver.test"]).await.ok()?;
             let outcome = listed["day"][0]["outcome"].as_str()?;
             (outcome == "sent to mailto:tls@reports.test").then_some(())

@@ -1,4 +1,5 @@
-//! Every transcript against the server's machine, with the client's bytes cut in every way.
+//! Runs every transcript against the SMTP server state machine, with the client's bytes split in
+//! many ways.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -19,13 +20,13 @@ use convoy_smtp::server::{
 };
 use convoy_tests::transcript::{self, Step, Transcript, grouped};
 
-/// How the client's bytes are cut.
+/// How the client's bytes are split.
 #[derive(Clone, Copy, Debug)]
 enum Cut {
     Whole,
     /// Into pieces of this many bytes.
     Every(usize),
-    /// Anywhere, from this seed.
+    /// At random positions, from this seed.
     Random(u64),
 }
 
@@ -57,7 +58,7 @@ impl Policy for Rules {
     }
 }
 
-/// A machine with what a driver would do around it.
+/// The server state machine with a simulated I/O driver around it.
 struct Session {
     config: Arc<Config>,
     server: Server,
@@ -124,7 +125,7 @@ impl Session {
         Ok(())
     }
 
-    /// What a driver does until the machine wants more input.
+    /// Runs the driver loop until the state machine needs more input.
     fn drive(&mut self) -> Result<()> {
         loop {
             while let Some(action) = self.server.poll() {
@@ -134,8 +135,8 @@ impl Session {
                 return Ok(());
             }
             let taken = self.server.receive(self.now, &self.input);
-            ensure!(taken <= self.input.len(), "took more than there was");
-            ensure!(self.server.held_bytes() < 64 << 20, "holds too much");
+            ensure!(taken <= self.input.len(), "the server consumed more input than there was");
+            ensure!(self.server.held_bytes() < 64 << 20, "the server holds too much memory");
             if taken == 0 {
                 while let Some(action) = self.server.poll() {
                     self.act(action)?;
@@ -147,21 +148,21 @@ impl Session {
     }
 
     fn act(&mut self, action: Action) -> Result<()> {
-        ensure!(!self.closed, "an action after the end: {action:?}");
+        ensure!(!self.closed, "an action after the connection was closed: {action:?}");
         match action {
             Action::Log(_) => {}
             Action::Send(bytes) => {
                 let text = std::str::from_utf8(&bytes).context("output is not UTF-8")?;
-                let lines = text.strip_suffix("\r\n").context("output without line end")?;
-                // Transcripts do not repeat the id of a message, which is another one each time.
+                let lines = text.strip_suffix("\r\n").context("output does not end in CRLF")?;
+                // Transcripts omit the message id, which differs each time.
                 let lines = lines.replace(&format!(" as {ID}"), "");
                 for line in lines.split("\r\n") {
-                    ensure!(!line.contains(char::is_control), "a control in {line:?}");
+                    ensure!(!line.contains(char::is_control), "a control character in {line:?}");
                     self.output.push_back(line.to_owned());
                 }
             }
             Action::StartTls => {
-                ensure!(self.input.is_empty(), "bytes from before the handshake are left");
+                ensure!(self.input.is_empty(), "plaintext input is left over from before the handshake");
                 self.handshake_due = true;
             }
             Action::Authenticate(credentials) => {
@@ -235,8 +236,8 @@ impl Session {
 
     fn expect(&mut self, good: impl Fn(&str) -> bool, wanted: &str) -> Result<()> {
         let line = self.output.pop_front();
-        let line = line.with_context(|| format!("no answer; wanted {wanted:?}"))?;
-        ensure!(good(&line), "answered {line:?}; wanted {wanted:?}");
+        let line = line.with_context(|| format!("no reply; expected {wanted:?}"))?;
+        ensure!(good(&line), "got {line:?}; expected {wanted:?}");
         self.last_line = line;
         Ok(())
     }
@@ -267,8 +268,8 @@ impl Session {
                 ensure!(last == text, "stored {:?}", String::from_utf8_lossy(last));
             }
             Step::Closed => {
-                ensure!(self.output.is_empty(), "also answered {:?}", self.output);
-                ensure!(self.closed, "the connection is open");
+                ensure!(self.output.is_empty(), "unexpected extra replies: {:?}", self.output);
+                ensure!(self.closed, "the connection is still open");
             }
             Step::Wait(seconds) => {
                 self.now += Duration::from_secs(*seconds);
@@ -310,12 +311,12 @@ fn run(transcript: &Transcript, cut: Cut) -> Result<()> {
         let at = || format!("{}:{n}, cut {cut:?}", transcript.name);
         session.run(&step).with_context(at)?;
     }
-    ensure!(session.output.is_empty(), "{}: also {:?}", transcript.name, session.output);
+    ensure!(session.output.is_empty(), "{}: unexpected extra replies: {:?}", transcript.name, session.output);
     Ok(())
 }
 
 #[test]
-fn the_machine_behaves_as_the_transcripts_say() -> Result<()> {
+fn the_state_machine_follows_the_transcripts() -> Result<()> {
     let transcripts = transcript::all()?;
     ensure!(transcripts.len() > 30, "only {} transcripts were found", transcripts.len());
     let failure = |transcript: &Transcript| {

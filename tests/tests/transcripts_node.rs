@@ -1,7 +1,8 @@
-//! The transcripts again, against real nodes: sockets, handshakes, and messages that arrive.
+//! Runs the transcripts against real nodes, with sockets, TLS handshakes and delivered messages.
 //!
-//! Those that set the time or the store's answers are left to `transcripts.rs`. Transcripts with
-//! the same configuration share a node; everything that it accepts is delivered into files.
+//! Transcripts that control the clock or the store's results run only against the state machine.
+//! Transcripts with the same configuration share a node, which delivers everything that it accepts
+//! into files.
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
@@ -20,15 +21,16 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// Nodes at the same time.
+/// The number of nodes that run concurrently.
 const PARALLEL: usize = 4;
-/// An answer takes no longer; failed authentications are held back for seconds.
+/// The timeout for a reply. Replies to failed authentications are delayed for seconds.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The server reads before it greets, and the bytes have to be there by then.
+/// The number of attempts for `@early`. The server reads before it greets, and the client's bytes
+/// must have arrived by then.
 const EARLY_ATTEMPTS: usize = 200;
 const ACCEPTED: &str = "250 2.6.0 message received";
 
-/// A node and what it has accepted.
+/// A node and the messages that it has accepted.
 struct Place {
     node: Node,
     authority: Authority,
@@ -67,11 +69,11 @@ impl Place {
         Ok(Self { node, authority, robot, accepted: 0, known: HashSet::new() })
     }
 
-    /// One file per recipient; their names begin with the message's id.
+    /// The delivered files, one per recipient. Their names start with the message id.
     fn files(&self) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(self.node.directory.join("out")).into_iter().flatten();
         let paths = entries.flatten().map(|entry| entry.path());
-        // Those that begin with a dot are being written.
+        // Files whose name starts with a dot are still being written.
         let whole = |path: &PathBuf| {
             !path.file_name().unwrap_or_default().to_string_lossy().starts_with('.')
         };
@@ -91,7 +93,7 @@ impl Place {
         eventually(&what, async || (self.messages() >= accepted).then_some(())).await?;
         let texts: Vec<_> = self.files().iter().filter_map(|p| std::fs::read(p).ok()).collect();
         let shown = || String::from_utf8_lossy(&texts.join(&b"\n---\n"[..])).into_owned();
-        ensure!(self.messages() == accepted, "not {accepted} messages:\n{}", shown());
+        ensure!(self.messages() == accepted, "expected {accepted} messages:\n{}", shown());
         Ok(())
     }
 
@@ -118,13 +120,13 @@ impl Place {
             Step::Client(bytes) => session.send(bytes).await,
             Step::Server(text) => {
                 let line = session.line().await?;
-                ensure!(line == *text, "answered {line:?}; wanted {text:?}");
+                ensure!(line == *text, "got {line:?}; expected {text:?}");
                 Ok(())
             }
             Step::ServerLike(pattern) => {
                 let line = session.line().await?;
                 let good = regex::Regex::new(pattern)?.is_match(&line);
-                ensure!(good, "answered {line:?}; wanted {pattern:?}");
+                ensure!(good, "got {line:?}; expected {pattern:?}");
                 Ok(())
             }
             Step::Tls(user) => {
@@ -153,9 +155,9 @@ impl Place {
                 Ok(())
             }
             Step::Closed => session.expect_close().await,
-            Step::Early => bail!("@early must be followed by a line and its answer"),
+            Step::Early => bail!("@early must be followed by a line and its reply"),
             Step::Wait(_) | Step::Overload(_) | Step::Shed | Step::Refuse(_) | Step::Drain => {
-                bail!("this step needs a double")
+                bail!("this step needs the simulated server")
             }
         }
     }
@@ -169,7 +171,7 @@ impl Session {
         Ok(Self { stream, piece_len, last_line, accepted: 0, closed: false })
     }
 
-    /// Speaks before the server does, which takes more than one try.
+    /// Sends bytes before the server's greeting. This is a race, so it may take several attempts.
     async fn early(address: SocketAddr, bytes: &[u8], answer: &str) -> Result<Self> {
         for _ in 0..EARLY_ATTEMPTS {
             let mut stream = std::net::TcpStream::connect(address)?;
@@ -180,19 +182,20 @@ impl Session {
             if line == answer {
                 return Ok(session);
             }
-            ensure!(line.starts_with("220 "), "answered {line:?}; wanted {answer:?}");
+            ensure!(line.starts_with("220 "), "got {line:?}; expected {answer:?}");
         }
-        bail!("the server never heard the client before it greeted")
+        bail!("the client's bytes never arrived before the greeting")
     }
 
-    /// A server that has hung up need not take all.
+    /// Sends bytes in pieces. Write errors are ignored, because the server may have closed the
+    /// connection.
     async fn send(&mut self, bytes: &[u8]) -> Result<()> {
         for piece in bytes.chunks(self.piece_len) {
             let sent = async {
                 self.stream.write_all(piece).await?;
                 self.stream.flush().await
             };
-            match tokio::time::timeout(PATIENCE, sent).await.context("nothing was taken")? {
+            match tokio::time::timeout(PATIENCE, sent).await.context("timed out writing to the server")? {
                 Ok(()) => {}
                 Err(_) => return Ok(()),
             }
@@ -203,11 +206,11 @@ impl Session {
     async fn line(&mut self) -> Result<String> {
         let mut line = String::new();
         let read = self.stream.read_line(&mut line);
-        let read = tokio::time::timeout(PATIENCE, read).await.context("no answer")??;
+        let read = tokio::time::timeout(PATIENCE, read).await.context("timed out waiting for a reply")??;
         ensure!(read > 0, "the connection was closed");
         let line = line.strip_suffix("\r\n").context("a line without CRLF")?;
-        ensure!(!line.contains(char::is_control), "a control in {line:?}");
-        // The id differs in every run; the transcripts are written without it.
+        ensure!(!line.contains(char::is_control), "a control character in {line:?}");
+        // The message id differs in every run, so the transcripts omit it.
         let line = match line.strip_prefix(ACCEPTED).and_then(|rest| rest.strip_prefix(" as ")) {
             Some(id) => {
                 id.parse::<MessageId>().with_context(|| line.to_owned())?;
@@ -225,7 +228,7 @@ impl Session {
         authority: &Authority,
         identity: Option<&certificates::Identity>,
     ) -> Result<()> {
-        ensure!(self.stream.buffer().is_empty(), "more came before the handshake");
+        ensure!(self.stream.buffer().is_empty(), "unexpected data before the handshake");
         let (unused, _) = tokio::io::duplex(1);
         let unused = BufReader::new(Box::new(unused) as Box<dyn Stream>);
         let inner = std::mem::replace(&mut self.stream, unused).into_inner();
@@ -235,7 +238,7 @@ impl Session {
         };
         let name = rustls::pki_types::ServerName::try_from("mx.example")?;
         let handshake = TlsConnector::from(config).connect(name, inner);
-        let stream = tokio::time::timeout(PATIENCE, handshake).await.context("no handshake")??;
+        let stream = tokio::time::timeout(PATIENCE, handshake).await.context("the handshake timed out")??;
         self.stream = BufReader::new(Box::new(stream));
         Ok(())
     }
@@ -243,31 +246,32 @@ impl Session {
     async fn expect_close(&mut self) -> Result<()> {
         let mut rest = Vec::new();
         let read = self.stream.read_to_end(&mut rest);
-        // A reset is a close, too: the client has sent what nobody wanted to read.
-        let _ = tokio::time::timeout(PATIENCE, read).await.context("the connection is open")?;
-        ensure!(rest.is_empty(), "also answered {:?}", String::from_utf8_lossy(&rest));
+        // A reset also counts as a close. It happens when the server closes with unread input.
+        let _ = tokio::time::timeout(PATIENCE, read).await.context("the connection is still open")?;
+        ensure!(rest.is_empty(), "unexpected extra replies: {:?}", String::from_utf8_lossy(&rest));
         self.closed = true;
         Ok(())
     }
 
-    /// Hangs up; nothing may have been said that the transcript does not tell.
+    /// Closes the connection, and checks that the server sent nothing beyond the transcript.
     async fn end(mut self) -> Result<()> {
         if self.closed {
             return Ok(());
         }
-        // Fails when the server was faster.
+        // This fails if the server closed the connection first.
         let _ = self.stream.shutdown().await;
         self.expect_close().await
     }
 }
 
-/// Failed authentications are answered slowly: a transcript full of them takes long enough once.
+/// Whether a transcript has many failed authentications. Their replies are delayed, so it is run
+/// only once.
 fn is_held_back(transcript: &Transcript) -> bool {
     let failed = |step: &Step| matches!(step, Step::Server(text) if text.starts_with("535 "));
     transcript.steps.iter().filter(|(_, step)| failed(step)).count() > 3
 }
 
-/// All transcripts of one configuration; gives what failed.
+/// Runs all transcripts of one configuration, and returns the failures.
 async fn play(config: String, transcripts: Vec<Transcript>) -> Result<Vec<String>> {
     let directory = TempDir::new()?;
     let mut place = Place::start(directory.path(), &config).await?;
@@ -307,7 +311,7 @@ async fn play_all(by_config: BTreeMap<String, Vec<Transcript>>) -> Result<Vec<St
 }
 
 #[tokio::test]
-async fn a_node_behaves_as_the_transcripts_say() -> Result<()> {
+async fn a_node_follows_the_transcripts() -> Result<()> {
     let mut transcripts = transcript::all()?;
     transcripts.retain(|transcript| !transcript.needs_a_double());
     ensure!(transcripts.len() > 60, "only {} transcripts were found", transcripts.len());

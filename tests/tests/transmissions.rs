@@ -1,4 +1,4 @@
-//! Mail that curl submits over HTTP.
+//! Tests of the HTTP transmissions API, with curl as the client.
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::certificates::Authority;
@@ -8,7 +8,7 @@ use convoy_tests::sink::{Behaviour, Sink, Tls};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// Posts with this key; gives the status and the answer.
+/// Posts a request with this API key, and returns the status and the response body.
 async fn post(node: &Node, key: &str, request: &Value) -> Result<(u16, Value)> {
     let address = node.api.first().context("no listener")?;
     let url = format!("https://{address}/api/v1/transmissions");
@@ -57,7 +57,7 @@ async fn start(directory: &TempDir, sink: &Sink) -> Result<Node> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn curl_submits_a_message_that_is_delivered_and_known_when_it_comes_again() -> Result<()> {
+async fn a_message_from_curl_is_delivered_and_a_resubmission_is_recognised() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let node = start(&directory, &sink).await?;
@@ -82,14 +82,15 @@ async fn curl_submits_a_message_that_is_delivered_and_known_when_it_comes_again(
         let text = String::from_utf8_lossy(&message.data);
         ensure!(text.contains(" with HTTP id ") && text.contains("\r\nDate: "), "{text}");
         ensure!(text.contains(&format!("To: <{own}>")) && !text.contains(other), "{text}");
-        ensure!(own_ones.next().is_none(), "{own} got it twice");
+        ensure!(own_ones.next().is_none(), "{own} received the message twice");
     }
     let line = "POST /api/v1/transmissions 200";
     eventually("the log", async || node.log().contains(line).then_some(())).await?;
 
-    // That the client has gone is seen a moment after it has; the next one may be faster.
+    // The node notices a disconnect slightly late, and the second request may arrive first, so
+    // retry.
     let mut number = 0;
-    eventually("a repetition to be recognised", async || {
+    eventually("a duplicate submission to be recognised", async || {
         number += 1;
         let text = format!("Message-ID: <{number}@z.example>\nSubject: x\n\nhello");
         let request = json!({

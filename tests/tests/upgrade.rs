@@ -1,5 +1,5 @@
-//! A cluster of `mtad` is upgraded to `mtad-next`, a build that is one format ahead, node by node
-//! and under load; and a store changes hands between the two.
+//! Tests of rolling upgrades from `mtad` to `mtad-next`, a build that is one format version ahead:
+//! a cluster under load, and a single store that alternates between the two.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,12 +19,12 @@ use tempfile::TempDir;
 
 /// The version of both builds; the newer one adds `+next`.
 const OLD: &str = env!("CARGO_PKG_VERSION");
-/// Messages a second.
+/// Messages per second.
 const RATE: f64 = 15.0;
-/// Messages that show that mail flows.
+/// The number of accepted messages that shows that mail is flowing.
 const SOME: u32 = 20;
 
-/// The build that is one format ahead.
+/// The path of the build that is one format version ahead.
 fn next() -> Result<PathBuf> {
     let path = program("mtad-next");
     let how = "cargo build --workspace --features convoy-node/next-format --bin mtad-next";
@@ -37,7 +37,7 @@ async fn json(cluster: &Cluster, arguments: &[&str]) -> Result<Value> {
     Ok(serde_json::from_str(&cluster.ask(&arguments).await?)?)
 }
 
-/// Stops a node in order, as an operator does, and starts it with another program.
+/// Drains and stops a node as an operator would, and restarts it with another binary.
 async fn change(cluster: &mut Cluster, node: u8, program: Option<PathBuf>) -> Result<()> {
     cluster.mtactl(node, &["drain"]).await?;
     cluster.terminate(node).await?;
@@ -45,12 +45,12 @@ async fn change(cluster: &mut Cluster, node: u8, program: Option<PathBuf>) -> Re
     cluster.wait_healthy().await
 }
 
-/// Hands all groups that `from` leads to `to`, and waits until it leads them.
+/// Transfers all groups that `from` leads to `to`, and waits until `to` leads them.
 async fn hand_over(cluster: &Cluster, from: u8, to: u8) -> Result<()> {
     let (from, to) = (cluster.member(from).id.clone(), cluster.member(to).id.clone());
     for group in cluster.status().await?.led_by(&from) {
         eventually(&format!("{to} to lead {group}"), async || {
-            // Who leads may change while it is asked.
+            // Leadership may change during the request, so ignore errors and retry.
             let _ = cluster.ask(&["cluster", "transfer", &group, &to]).await;
             let status = cluster.status().await.ok()?;
             (status.leader(&group) == Some(&to)).then_some(())
@@ -60,8 +60,8 @@ async fn hand_over(cluster: &Cluster, from: u8, to: u8) -> Result<()> {
     Ok(())
 }
 
-/// Waits until every node has accepted messages since now, and one was delivered, by this node if
-/// it is given.
+/// Waits until every node has accepted new messages and one has been delivered, by the node `by` if
+/// given.
 async fn mail_flows(trial: &Trial, source: &Source, by: Option<u8>) -> Result<()> {
     let since = trial.now();
     let before = source.accepted();
@@ -100,7 +100,7 @@ async fn start(directory: &TempDir) -> Result<(Trial, Source)> {
         sizes: vec![200, 5_000, 60_000],
         bounces: 0.05,
         pace: Pace::Open(RATE),
-        // Each connection waits for its node to come back: all nodes get mail.
+        // Each connection waits for its own node to come back, so that all nodes get mail.
         moves_on: false,
         retries: 1000,
         seed: 11,
@@ -110,8 +110,8 @@ async fn start(directory: &TempDir) -> Result<(Trial, Source)> {
     Ok((trial, source))
 }
 
-/// One node is new: leadership goes both ways, the upgrade cannot be finished, and the node can
-/// go back.
+/// Checks a mixed cluster with one upgraded node: leadership moves in both directions, the upgrade
+/// cannot be finished, and the node can be rolled back.
 async fn mixed(trial: &mut Trial, source: &Source, next: &Path) -> Result<()> {
     let (old, new) = (0, 2);
     change(&mut trial.cluster, new, Some(next.to_owned())).await?;
@@ -140,11 +140,11 @@ async fn mixed(trial: &mut Trial, source: &Source, next: &Path) -> Result<()> {
     mail_flows(trial, source, None).await
 }
 
-/// After the level was raised.
+/// Checks that the old binary refuses to start once the cluster format version has been raised.
 async fn no_way_back(cluster: &mut Cluster, next: &Path) -> Result<()> {
     cluster.terminate(1).await?;
     let refused = cluster.restart_as(1, None).await;
-    let said = format!("{:#}", refused.err().context("an old program started")?);
+    let said = format!("{:#}", refused.err().context("the old binary started")?);
     ensure!(
         said.contains(&format!("is in format 3, and mtad {OLD} reads formats 1 to 2")),
         "{said}"
@@ -181,8 +181,8 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() -> Result<()> {
 
     let sent = source.stop().await;
     let missing = trial.settle(&sent, Duration::from_secs(60)).await;
-    ensure!(missing.is_empty(), "not dealt with: {missing:?}\n{}", trial.cluster.logs());
-    eventually("an audit that adds up", async || trial.cluster.ask(&["audit"]).await.ok()).await?;
+    ensure!(missing.is_empty(), "recipients without a final result: {missing:?}\n{}", trial.cluster.logs());
+    eventually("a successful audit", async || trial.cluster.ask(&["audit"]).await.ok()).await?;
     let judgement = judge(&trial.history(sent).await?, Tolerance::default());
     let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();
     ensure!(broken.is_empty(), "{}\n{:?}", broken.join("\n"), judgement.figures);
@@ -192,14 +192,14 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() -> Result<()> {
         "{figures:?}"
     );
 
-    // A node that is too old does not get in, either.
+    // A node with the old binary cannot join either.
     let refused = trial.cluster.join().await;
-    let said = format!("{:#}", refused.err().context("an old program joined")?);
+    let said = format!("{:#}", refused.err().context("the old binary joined")?);
     ensure!(said.contains("the cluster uses format 3"), "{said}");
     Ok(())
 }
 
-/// A node alone, and what it takes to start it with either program.
+/// A standalone node that can be started with either binary.
 struct Alone {
     launch: Launch,
     sink: Sink,
@@ -236,11 +236,11 @@ impl Alone {
         Ok(())
     }
 
-    /// Lets `node` deliver what is queued, and waits until all that was ever accepted has a row.
+    /// Resumes delivery on `node`, and waits until every message accepted so far has a row.
     async fn empty(&self, node: &Node) -> Result<()> {
         node.mtactl(&["resume", "queue", "*/*"]).await?;
         let all = async || (self.sink.messages().len() >= self.accepted).then_some(());
-        eventually("all to be delivered", all).await?;
+        eventually("all mail to be delivered", all).await?;
         eventually("a row per message", async || {
             let rows = convoy_tests::rows::read(&node.directory, "acct").ok()?;
             (rows.len() == self.accepted).then_some(())
@@ -250,7 +250,7 @@ impl Alone {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_goes_to_the_next_version_and_back_until_the_level_is_raised() -> Result<()> {
+async fn a_store_works_with_both_versions_until_the_format_version_is_raised() -> Result<()> {
     let (directory, next) = (TempDir::new()?, next()?);
     let mut alone = Alone::new(&directory).await?;
     for program in [None, Some(next.as_path()), None, Some(next.as_path())] {
@@ -259,7 +259,7 @@ async fn a_store_goes_to_the_next_version_and_back_until_the_level_is_raised() -
             alone.empty(&node).await?;
         }
         alone.fill(&node).await?;
-        // What a version leaves after a crash is read by the other one as well.
+        // Each version must also read the store that the other leaves after a crash.
         node.kill().await?;
     }
 
@@ -270,7 +270,7 @@ async fn a_store_goes_to_the_next_version_and_back_until_the_level_is_raised() -
     alone.fill(&node).await?;
     node.stop().await?;
     let refused = alone.start(None).await;
-    let said = format!("{:#}", refused.err().context("an old program started")?);
+    let said = format!("{:#}", refused.err().context("the old binary started")?);
     ensure!(
         said.contains(&format!("is in format 3, and mtad {OLD} reads formats 1 to 2")),
         "{said}"

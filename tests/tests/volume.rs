@@ -1,5 +1,5 @@
-//! A provider gets no more bytes, and no more connections, than it is to get: from all queues and all
-//! nodes together.
+//! Tests that limits on data volume and on connections to a provider hold across all queues and all
+//! nodes.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -13,7 +13,7 @@ use convoy_tests::sink::{Behaviour, Observer, Received, Sink, Tls};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-/// A provider that takes a moment for each message, and counts.
+/// A mailbox provider that takes a moment for each message, and counts connections and bytes.
 #[derive(Default)]
 struct Provider(Mutex<Seen>);
 
@@ -26,7 +26,7 @@ struct Seen {
 
 impl Provider {
     fn look<T>(&self, look: impl FnOnce(&mut Seen) -> T) -> T {
-        look(&mut self.0.lock().expect("no holder panics"))
+        look(&mut self.0.lock().expect("the lock is not poisoned"))
     }
 
     async fn start() -> Result<(Arc<Self>, Sink)> {
@@ -36,7 +36,7 @@ impl Provider {
         Ok((provider, Sink::start(behaviour).await?))
     }
 
-    /// Waits until it has so many messages.
+    /// Waits until `count` messages have arrived.
     async fn arrive(&self, count: usize) -> Result<Seen> {
         eventually("all mail at the provider", async || {
             self.look(|seen| (seen.arrived.len() >= count).then(|| seen.clone()))
@@ -56,7 +56,7 @@ impl Observer for Provider {
 
     fn arrived(&self, _: u32, message: &Received) -> (Duration, String) {
         self.look(|seen| seen.arrived.push((Instant::now(), message.data.len())));
-        // Long enough for other connections to be worth it.
+        // Slow enough that the node opens further connections.
         (Duration::from_millis(20), "250 2.0.0 taken".to_owned())
     }
 
@@ -69,8 +69,8 @@ const BASE: &str = "<source 127.0.0.0/8>\n always-allow-relaying yes\n</source>\
     <acct-file acct.csv>\n records d, b, t\n</acct-file>\n";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_volume_of_a_domain_holds_for_all_nodes_together() -> Result<()> {
-    /// Recipients of one message: each gets it by itself.
+async fn the_data_volume_limit_of_a_domain_holds_across_all_nodes() -> Result<()> {
+    /// Recipients per message. Each one is delivered in its own transaction.
     const TOGETHER: usize = 10;
     const MAIL: usize = 300;
     const RATE: usize = 100 << 10;
@@ -96,7 +96,7 @@ async fn the_volume_of_a_domain_holds_for_all_nodes_together() -> Result<()> {
     let bytes: usize = seen.arrived.iter().map(|(_, bytes)| bytes).sum();
     let [(first, _), .., (last, _)] = seen.arrived[..] else { bail!("too little mail") };
     let took = last - first;
-    // As much as a period allows may have come at once, as far as the provider can tell.
+    // From the provider's point of view, one period's allowance may arrive as a single burst.
     let least = Duration::from_secs(1).mul_f64((bytes - RATE) as f64 / RATE as f64);
     ensure!(bytes > 4 * RATE && took >= least, "{bytes} bytes in {took:?}");
     let limits = cluster.mtactl(0, &["show", "limits", "x.example/*"]).await?;
@@ -106,7 +106,7 @@ async fn the_volume_of_a_domain_holds_for_all_nodes_together() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_gets_few_connections_whatever_the_queues() -> Result<()> {
+async fn the_connection_limit_of_a_host_holds_across_all_queues() -> Result<()> {
     const DOMAINS: [&str; 4] = ["a.example", "b.example", "c.example", "d.example"];
     const EACH: usize = 5;
     let (directory, (provider, sink)) = (TempDir::new()?, Provider::start().await?);
@@ -122,6 +122,6 @@ async fn a_host_gets_few_connections_whatever_the_queues() -> Result<()> {
         }
     }
     let seen = provider.arrive(EACH * DOMAINS.len()).await.with_context(|| node.log())?;
-    assert_eq!(seen.most, 2, "connections at a time");
+    assert_eq!(seen.most, 2, "concurrent connections");
     node.stop().await
 }

@@ -1,5 +1,6 @@
-//! The first messages of a day go out from an address that receivers do not know yet, and the rest from
-//! the one that they know: over restarts, over all nodes, and past a cold virtual MTA that is paused.
+//! Tests of IP warm-up: the first messages of a day are sent from the cold address and the rest
+//! from the warm one. The quota holds across restarts and across nodes, and a paused cold virtual
+//! MTA is skipped.
 
 use std::net::SocketAddr;
 
@@ -24,13 +25,14 @@ fn configuration(sink: SocketAddr, warm: &str, cold: &str, most: u32) -> String 
     )
 }
 
-/// Who greeted the server with mail for this address.
+/// The `EHLO` name with which the message for this address was delivered.
 fn greeting(messages: &[Received], to: &str) -> Result<String> {
     let found = messages.iter().find(|m| m.recipients.iter().any(|r| r.contains(to)));
     Ok(found.with_context(|| format!("nothing for {to} in {messages:?}"))?.helo.clone())
 }
 
-/// Rows of `show warmup`. None when midnight has come since the first message: then more may go.
+/// The rows of `show warmup`; `None` if midnight has passed since the first message, which raises
+/// the quota.
 fn same_day(shown: &str) -> Result<Option<Value>> {
     let shown: Value = serde_json::from_str(shown)?;
     let rows = shown["data"]["warmUp"].clone();
@@ -59,7 +61,7 @@ async fn the_first_messages_of_a_day_go_out_from_the_cold_address() -> Result<()
         node.give(to, "").await?;
         node.row("d", to).await?;
     }
-    // Another domain has a number of its own, which is kept while the cold one is paused.
+    // Another domain has its own quota, which is not used up while the cold virtual MTA is paused.
     node.mtactl(&["pause", "queue", "*/new"]).await?;
     node.give("b1@y.example", "").await?;
     node.mtactl(&["resume", "queue", "*/new"]).await?;
@@ -91,7 +93,7 @@ async fn the_first_messages_of_a_day_go_out_from_the_cold_address() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_nodes_count_together_whoever_leads() -> Result<()> {
+async fn the_quota_is_cluster_wide_and_survives_a_leader_change() -> Result<()> {
     const MOST: usize = 5;
     let place = Place::loopback();
     let listener = TcpListener::bind((place.host(), 0)).await?;
@@ -102,7 +104,7 @@ async fn all_nodes_count_together_whoever_leads() -> Result<()> {
     let plan = Plan { place, ..Plan::new(3, directory.path(), shared) };
     let mut cluster = Cluster::found(plan).await?;
     send_by_each(&cluster, "before").await?;
-    // What is in doubt when a node dies may come twice.
+    // Wait for an empty queue, because a delivery in doubt when a node dies may be repeated.
     eventually("an empty queue", async || {
         (sink.messages().len() == 3 && cluster.queued().await.ok()? == 0).then_some(())
     })

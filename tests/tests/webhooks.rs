@@ -1,4 +1,4 @@
-//! Accounting records, and mail, that a real node posts to a web server that is not ours.
+//! Tests of accounting webhooks and HTTP delivery, from a real node to an independent web server.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -19,7 +19,8 @@ struct Server {
 }
 
 impl Server {
-    /// At a free port unless `port` is one. `tls` names its certificate and the authority of clients.
+    /// Starts the server on `port`, or on a free port if that is 0. `tls` holds its certificate and
+    /// the CA for client certificates.
     async fn start(directory: &Path, port: u16, tls: &[&Path]) -> Result<Self> {
         std::fs::create_dir_all(directory)?;
         let mut child = Command::new("python3")
@@ -37,18 +38,18 @@ impl Server {
     }
 }
 
-/// What the server in `directory` got, with the status that it answered.
+/// The posts that the server in `directory` answered with this status.
 fn posts(directory: &Path, status: u64) -> Vec<Value> {
     let text = std::fs::read_to_string(directory.join("posts")).unwrap_or_default();
     let posts = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     posts.filter(|post| post["status"] == status).collect()
 }
 
-/// Records in posts whose content is lines of JSON.
+/// The records in posts whose body is JSON Lines.
 fn records(posts: &[Value]) -> Vec<Value> {
     let contents = posts.iter().filter_map(|post| post["content"].as_str());
     let lines = contents.flat_map(str::lines);
-    lines.map(|line| serde_json::from_str(line).expect("a line is an object")).collect()
+    lines.map(|line| serde_json::from_str(line).expect("each line is a JSON object")).collect()
 }
 
 fn config(sink: &Sink, file: &str, lines: &str) -> String {
@@ -63,7 +64,7 @@ fn config(sink: &Sink, file: &str, lines: &str) -> String {
     )
 }
 
-/// Delivers a message and finishes the batch with its record.
+/// Delivers a message, and rotates the accounting file to finish the batch with its record.
 async fn deliver(node: &Node, to: &str) -> Result<()> {
     node.give(to, "X-Tag: \"quoted\", näh\n").await?;
     node.row("d", to).await?;
@@ -83,11 +84,11 @@ async fn status(node: &Node) -> Result<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_reach_a_server_that_was_down_or_unwell_over_a_restart() -> Result<()> {
+async fn records_are_posted_after_server_failures_and_a_node_restart() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let there = directory.path().join("web");
-    // The port is known, and nobody listens.
+    // Obtain a port on which nothing listens.
     let port = Server::start(&there, 0, &[]).await?.port;
     let lines = format!("http-webhook-url http://127.0.0.1:{port}/pmta?key=secret");
     let node = Node::start(directory.path(), &config(&sink, "hook.json", &lines)).await?;
@@ -107,10 +108,10 @@ async fn records_reach_a_server_that_was_down_or_unwell_over_a_restart() -> Resu
     let _server = Server::start(&there, port, &[]).await?;
     let node = Node::restart(directory.path()).await?;
     deliver(&node, "two@x.example").await?;
-    eventually("two tries", async || (posts(&there, 503).len() > 1).then_some(())).await?;
+    eventually("two attempts", async || (posts(&there, 503).len() > 1).then_some(())).await?;
     ensure!(staged(&node) == 2);
     std::fs::remove_file(there.join("status"))?;
-    eventually("all to be posted", async || (staged(&node) == 0).then_some(())).await?;
+    eventually("all batches to be posted", async || (staged(&node) == 0).then_some(())).await?;
 
     let posts = posts(&there, 200);
     let records = records(&posts);
@@ -118,7 +119,7 @@ async fn records_reach_a_server_that_was_down_or_unwell_over_a_restart() -> Resu
     assert_eq!(rcpts, [Some("one@x.example"), Some("two@x.example")]);
     let row = node.row("d", "one@x.example").await?;
     for (name, value) in &row {
-        assert_eq!(records[0][name], value.as_str(), "{name} is as in the file");
+        assert_eq!(records[0][name], value.as_str(), "{name} must match the accounting file");
     }
     assert_eq!(records[0]["header_X-Tag"], "\"quoted\", näh");
     assert_eq!(posts[0]["path"], "/pmta?key=secret");
@@ -129,7 +130,7 @@ async fn records_reach_a_server_that_was_down_or_unwell_over_a_restart() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_sides_show_certificates_and_a_refused_batch_comes_again() -> Result<()> {
+async fn webhooks_use_mutual_tls_and_retry_a_rejected_batch() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let place = directory.path();
@@ -154,7 +155,7 @@ async fn both_sides_show_certificates_and_a_refused_batch_comes_again() -> Resul
     );
     let node = Node::start(place, &config(&sink, "hook.csv", &lines)).await?;
     deliver(&node, "one@x.example").await?;
-    eventually("two tries", async || (posts(&there, 400).len() > 1).then_some(())).await?;
+    eventually("two attempts", async || (posts(&there, 400).len() > 1).then_some(())).await?;
     std::fs::remove_file(there.join("status"))?;
     eventually("the batch to be posted", async || (staged(&node) == 0).then_some(())).await?;
 
@@ -174,11 +175,11 @@ async fn both_sides_show_certificates_and_a_refused_batch_comes_again() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mail_reaches_a_server_that_was_down_and_bounces_as_it_says() -> Result<()> {
+async fn http_delivery_retries_a_down_server_and_bounces_on_422() -> Result<()> {
     let directory = TempDir::new()?;
     let place = directory.path();
     let there = place.join("web");
-    // The port is known, and nobody listens.
+    // Obtain a port on which nothing listens.
     let port = Server::start(&there, 0, &[]).await?.port;
     std::fs::write(place.join("headers"), "Authorization: Bearer token\n")?;
     let config = format!(

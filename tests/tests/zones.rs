@@ -1,4 +1,5 @@
-//! Real nodes in zones: the loss of a zone, five replicas, and what the status says of both.
+//! Tests of real nodes in availability zones: the loss of a zone, a replication factor of five, and
+//! how the status reports both.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-/// Messages a second.
+/// Messages per second.
 const RATE: f64 = 15.0;
 
 /// Adds a line to a node's own configuration file.
@@ -27,7 +28,8 @@ fn configure(cluster: &Cluster, node: u8, line: &str) -> Result<()> {
     Ok(writeln!(std::fs::File::options().append(true).open(path)?, "\n{line}")?)
 }
 
-/// Starts one node for each letter under load, then puts it in the zone of that name.
+/// Starts one node per letter of `zones` under load, then assigns each node to the zone with that
+/// name.
 async fn start(directory: &TempDir, zones: &str) -> Result<(Trial, Source)> {
     let target = Target { domain: "a.example".to_owned(), ..Target::default() };
     let (nodes, directory) = (u8::try_from(zones.len())?, directory.path().to_owned());
@@ -48,7 +50,7 @@ async fn start(directory: &TempDir, zones: &str) -> Result<(Trial, Source)> {
     Ok((trial, source))
 }
 
-/// Waits until `cluster status` contains all of `texts` and no group is moving.
+/// Waits until `cluster status` contains all of `texts` and no replica is being moved.
 async fn status_says(cluster: &Cluster, texts: &[&str]) -> Result<()> {
     let mut last = String::new();
     let waited = eventually("the status", async || {
@@ -88,7 +90,7 @@ async fn six_nodes_in_three_zones_survive_the_loss_of_a_zone() -> Result<()> {
     trial.kill(1).await?;
     status_says(&trial.cluster, &["Can lose: no zone"]).await?;
     mail_flows(&trial, &source).await?;
-    // Accounting rows and a change of the meta group show that those groups work, too.
+    // Accounting rows and a write to the meta group show that those groups also work.
     settle(&trial, source).await?;
     trial.cluster.ask(&["pause", "queue", "other.example/*"]).await?;
 
@@ -109,7 +111,7 @@ async fn the_replication_factor_goes_from_three_to_five_and_back_under_load() ->
     trial.cluster.ask(&["cluster", "replicas", "5"]).await?;
     let five = ["Replication factor: 5\n", "Can lose: any 2 of", "Can lose: any one zone"];
     status_says(&trial.cluster, &five).await?;
-    // Two nodes of different zones.
+    // Kill two nodes in different zones.
     trial.kill(0).await?;
     trial.kill(4).await?;
     mail_flows(&trial, &source).await?;
@@ -123,7 +125,7 @@ async fn the_replication_factor_goes_from_three_to_five_and_back_under_load() ->
     mail_flows(&trial, &source).await?;
 
     let sent = settle(&trial, source).await?;
-    eventually("an audit that adds up", async || trial.cluster.ask(&["audit"]).await.ok()).await?;
+    eventually("a successful audit", async || trial.cluster.ask(&["audit"]).await.ok()).await?;
     let judgement = judge(&trial.history(sent).await?, Tolerance::default());
     let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();
     ensure!(broken.is_empty(), "{}\n{:?}", broken.join("\n"), judgement.figures);
@@ -157,7 +159,7 @@ async fn a_log_that_does_not_commit_is_reported_within_ten_seconds() -> Result<(
     cluster.kill(2).await?;
     let since = Instant::now();
     eventually("the metric", async || is_stalled().await?.then_some(())).await?;
-    ensure!(since.elapsed() < Duration::from_secs(10), "only after {:?}", since.elapsed());
+    ensure!(since.elapsed() < Duration::from_secs(10), "the stall was reported only after {:?}", since.elapsed());
     status_says(&cluster, &["p0 does not commit", "Can lose: no node"]).await?;
     let log = cluster.member(0).directory.join("mtad.log");
     eventually("the log line", async || {

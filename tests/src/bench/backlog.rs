@@ -1,5 +1,5 @@
-//! A queue that cannot be sent for a while: what it costs in memory, how soon a restarted server
-//! works again, and how it goes out.
+//! The backlog benchmark: the memory use of a large queue that cannot be delivered for a while, the
+//! restart time with that queue, and the rate at which it drains.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,16 +16,16 @@ use super::stage::Stage;
 use super::systems::End;
 use super::usage::{Usage, memory};
 
-/// Between two looks at memory and backlog.
+/// The interval between samples of memory use and backlog size.
 const PACE: Duration = Duration::from_millis(500);
-/// Between two looks at whether something has come.
+/// The interval between checks for the first delivery after a restart.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Fills the queue while the target is closed, starts the server again twice, and lets all mail out.
+/// Fills the queue while the target is closed, restarts the server twice, and lets the queue drain.
 ///
 /// # Errors
 ///
-/// When a message is refused or lost, or the server does not start again.
+/// Fails if a message is rejected or lost, or the server does not restart.
 pub async fn backlog(stage: &mut Stage<'_>, workload: &Workload) -> Result<Sample> {
     let load = stage.load(workload)?;
     let idle = memory(&stage.running.processes) as f64 / MIB;
@@ -43,12 +43,13 @@ pub async fn backlog(stage: &mut Stage<'_>, workload: &Workload) -> Result<Sampl
     let recovered = began.elapsed().as_secs_f64();
 
     let (began, before) = (stage.running.restart(End::Orderly).await?, stage.tally.reached());
-    // Not earlier: what the former process sends would count for this one.
+    // Open the target only after the restart, or deliveries by the old process would be credited to
+    // the new one.
     stage.target.set_closed(false);
     connect(&load, load.to[0]).await?;
     let ready = began.elapsed().as_secs_f64();
     while stage.tally.reached() == before {
-        anyhow::ensure!(began.elapsed() < Duration::from_secs(120), "nothing is sent");
+        anyhow::ensure!(began.elapsed() < Duration::from_secs(120), "nothing was delivered after the restart");
         sleep(PAUSE).await;
     }
     let (sending, at) = (began.elapsed().as_secs_f64(), Instant::now());
@@ -73,15 +74,17 @@ pub async fn backlog(stage: &mut Stage<'_>, workload: &Workload) -> Result<Sampl
     Ok(sample)
 }
 
-/// Sends the last tenth, and by turns with it a first tenth to a second server: the real first one is
-/// minutes ago, and the machine may have been another then.
+/// Sends the last tenth of the backlog, interleaved with a first tenth to a second, empty server,
+/// and compares the two. The real first tenth was sent minutes ago, when the machine's speed may
+/// have been different.
 async fn last_tenth(full: &Stage<'_>, workload: &Workload) -> Result<Sample> {
     let play = async |empty: &mut Stage<'_>| {
         let stages = [&*empty, full];
         let loads = [empty.load(workload)?, full.load(workload)?];
         empty.warm_up(&loads[0]).await?;
         empty.target.set_closed(true);
-        // Over all turns: what a server does while the other one has mail counts, too.
+        // Measure CPU time over all rounds, so that a server's background work while the other one
+        // receives mail is included.
         let before = stages.map(|stage| Usage::of(&stage.running.processes));
         let (mut times, mut messages) = ([Duration::ZERO; 2], [0.0; 2]);
         for at in [0, 1, 1, 0].into_iter().cycle().take(20) {
@@ -103,7 +106,7 @@ async fn last_tenth(full: &Stage<'_>, workload: &Workload) -> Result<Sample> {
     full.beside(workload.target.clone(), play).await
 }
 
-/// Sends so many percent of a load.
+/// Sends `percent` percent of a load.
 async fn fill(stage: &Stage<'_>, load: &Load, percent: u32) -> Result<Sent> {
     let amount = match load.amount {
         Amount::Messages(count) => Amount::Messages(count.div_ceil(100) * percent),
@@ -118,7 +121,7 @@ fn most(points: &[(f64, f64)]) -> f64 {
     points.iter().map(|(_, y)| *y).fold(0.0, f64::max)
 }
 
-/// Looks at memory and backlog again and again.
+/// A background task that periodically samples memory use and backlog size.
 struct Watch {
     over: Arc<AtomicBool>,
     seen: tokio::task::JoinHandle<[Points; 2]>,
@@ -132,7 +135,7 @@ impl Watch {
         Self { over, seen }
     }
 
-    /// Points of memory, and of recipients that wait.
+    /// Stops sampling and returns two series: memory use, and queued recipients.
     async fn end(self) -> [Points; 2] {
         self.over.store(true, Ordering::Relaxed);
         self.seen.await.unwrap_or_default()

@@ -1,5 +1,5 @@
-//! What became of every recipient: when its message was due, accepted and delivered, and whether it
-//! came exactly once.
+//! Per-recipient counters: when each message was due, accepted and delivered, and whether it
+//! arrived exactly once.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -8,12 +8,12 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use tokio::time::{Instant, sleep};
 
-/// How long nothing may arrive before the rest counts as lost.
+/// If nothing arrives for this long, the remaining recipients count as lost.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two looks at whether all is delivered. The figures do not depend on it.
+/// The interval between checks for completion. It does not affect the results.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Moments in microseconds since the start; 0 is never.
+/// Timestamps in microseconds since the start; 0 means not yet.
 #[derive(Debug, Default)]
 struct Marks {
     due: AtomicU32,
@@ -21,7 +21,7 @@ struct Marks {
     delivered: AtomicU32,
 }
 
-/// The record of one system's life. Recipients are numbered from 0.
+/// Tracks all recipients sent through one instance of a system. Recipients are numbered from 0.
 #[derive(Debug)]
 pub struct Tally {
     start: Instant,
@@ -33,7 +33,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Room for so many recipients.
+    /// Creates counters for up to `capacity` recipients.
     #[must_use]
     pub fn new(room: u32) -> Self {
         Self {
@@ -46,7 +46,7 @@ impl Tally {
         }
     }
 
-    /// Numbers for the recipients of the next message; none when there is no more room.
+    /// Allocates recipient numbers for the next message; `None` if the capacity is exhausted.
     pub fn take(&self, count: u32) -> Option<Range<u32>> {
         let end =
             |start: u32| start.checked_add(count).filter(|end| *end as usize <= self.marks.len());
@@ -54,7 +54,7 @@ impl Tally {
         Some(start..start + count)
     }
 
-    /// How many numbers have been taken.
+    /// How many recipient numbers have been allocated.
     #[must_use]
     pub fn taken(&self) -> u32 {
         self.next.load(Ordering::Relaxed)
@@ -66,7 +66,7 @@ impl Tally {
             .max(1)
     }
 
-    /// A message was accepted now that was due at another moment.
+    /// Records that a message that was due at `due` was accepted at `now`.
     pub fn accepted(&self, to: Range<u32>, due: Instant, now: Instant) {
         let (due, now) = (self.stamp(due), self.stamp(now));
         for marks in &self.marks[to.start as usize..to.end as usize] {
@@ -75,7 +75,7 @@ impl Tally {
         }
     }
 
-    /// A message for these recipients was delivered.
+    /// Records the delivery of a message to these recipients.
     pub fn delivered(&self, to: &[u32], now: Instant) {
         let (now, taken) = (self.stamp(now), self.taken());
         for &number in to {
@@ -89,22 +89,22 @@ impl Tally {
         }
     }
 
-    /// Something was delivered that was never sent like that.
+    /// Records a delivery that does not match anything that was sent.
     pub fn spoiled(&self) {
         self.unknown.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many recipients were reached so far.
+    /// How many recipients have been delivered to so far.
     #[must_use]
     pub fn reached(&self) -> u32 {
         self.delivered.load(Ordering::Relaxed)
     }
 
-    /// Waits until all recipients so far are reached.
+    /// Waits until all recipients allocated so far are delivered.
     ///
     /// # Errors
     ///
-    /// When nothing has come for a minute.
+    /// Fails if nothing arrives for a minute.
     pub async fn settle(&self) -> Result<()> {
         let (mut last, mut at) = (0, Instant::now());
         loop {
@@ -124,21 +124,21 @@ impl Tally {
         }
     }
 
-    /// Was everything delivered exactly once, and as it was sent?
+    /// Checks that everything was delivered exactly once and intact.
     ///
     /// # Errors
     ///
-    /// What went wrong.
+    /// Reports the numbers of lost, duplicated and corrupted deliveries.
     pub fn verdict(&self) -> Result<()> {
         let lost = self.taken().saturating_sub(self.reached());
         let [repeated, unknown] =
             [&self.repeated, &self.unknown].map(|count| count.load(Ordering::Relaxed));
         let good = lost + repeated + unknown == 0;
-        ensure!(good, "lost {lost}, repeated {repeated}, not as sent {unknown}: no result");
+        ensure!(good, "lost {lost}, duplicated {repeated}, corrupted {unknown}: no result");
         Ok(())
     }
 
-    /// How long these recipients took.
+    /// The latencies of these recipients.
     #[must_use]
     pub fn times(&self, of: Range<u32>) -> Times {
         let marks = &self.marks[of.start as usize..of.end as usize];
@@ -156,19 +156,19 @@ impl Tally {
         times
     }
 
-    /// A moment as [`Times`] gives them.
+    /// Converts an instant to microseconds since the start, as used in [`Times`].
     #[must_use]
     pub fn moment(&self, at: Instant) -> u32 {
         self.stamp(at)
     }
 }
 
-/// Microseconds of many recipients, sorted.
+/// Sorted latencies and final timestamps of a range of recipients, in microseconds.
 #[derive(Clone, Debug, Default)]
 pub struct Times {
-    /// From when a message was due until its `250`.
+    /// From each message's due time to its `250` reply.
     pub accept: Vec<u32>,
-    /// From its `250` until its delivery; 0 when the delivery came first.
+    /// From the `250` reply to delivery; 0 if the delivery came first.
     pub deliver: Vec<u32>,
     /// When the last message was accepted.
     pub last_accepted: u32,
@@ -181,40 +181,40 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn each_recipient_has_to_come_exactly_once() {
+    async fn each_recipient_must_arrive_exactly_once() {
         let (tally, now) = (Tally::new(5), Instant::now());
-        let to = tally.take(2).expect("there is room");
+        let to = tally.take(2).expect("the capacity suffices");
         assert_eq!(to, 0..2);
         tally.accepted(to, now, now);
         assert!(tally.verdict().is_err(), "nothing was delivered");
         tally.delivered(&[0, 1], now);
-        tally.settle().await.expect("all is there");
-        tally.verdict().expect("all is good");
+        tally.settle().await.expect("everything was delivered");
+        tally.verdict().expect("everything was delivered exactly once");
         tally.delivered(&[1], now);
-        let error = tally.verdict().expect_err("one came twice").to_string();
-        assert_eq!(error, "lost 0, repeated 1, not as sent 0: no result");
+        let error = tally.verdict().expect_err("one recipient was delivered twice").to_string();
+        assert_eq!(error, "lost 0, duplicated 1, corrupted 0: no result");
     }
 
     #[test]
-    fn what_was_never_sent_spoils_the_result() {
+    fn delivery_to_an_unknown_recipient_fails_the_run() {
         let tally = Tally::new(9);
         tally.delivered(&[7], Instant::now());
         assert!(tally.verdict().is_err());
     }
 
     #[test]
-    fn room_is_bounded() {
+    fn allocation_is_limited_to_the_capacity() {
         let tally = Tally::new(5);
         assert!(tally.take(3).is_some());
         assert!(tally.take(3).is_none());
-        assert_eq!(tally.taken(), 3, "what was not given does not count");
+        assert_eq!(tally.taken(), 3, "a failed allocation must not be counted");
     }
 
     #[test]
-    fn times_count_from_when_a_message_was_due() {
+    fn latency_is_measured_from_the_due_time() {
         let tally = Tally::new(1);
         let at = |ms| tally.start + Duration::from_millis(ms);
-        let to = tally.take(1).expect("there is room");
+        let to = tally.take(1).expect("the capacity suffices");
         tally.accepted(to.clone(), at(1), at(4));
         tally.delivered(&[0], at(8));
         let times = tally.times(to);

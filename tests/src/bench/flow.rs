@@ -1,4 +1,4 @@
-//! One run: mail through a system as fast as it goes, or at a given rate.
+//! The throughput benchmark: sends mail through a system at maximum speed or at a fixed rate.
 
 use std::time::Duration;
 
@@ -13,45 +13,46 @@ use super::systems::Running;
 use super::target::Behaviour;
 use super::usage::{Processors, Usage, memory, peak_memory};
 
-/// The mail of a run.
+/// The mail that a run sends.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Workload {
-    /// Sizes of messages in bytes, each as likely as the others.
+    /// Message sizes in bytes, chosen with equal probability.
     pub sizes: Vec<usize>,
-    /// Recipient domains.
+    /// The number of recipient domains.
     pub domains: u32,
-    /// Inbound sessions at a time.
+    /// The number of concurrent inbound sessions.
     pub sessions: u32,
-    /// Messages over one connection; none is no limit.
+    /// Messages per connection; `None` means no limit.
     pub per_connection: Option<u32>,
-    /// Recipients of a message.
+    /// Recipients per message.
     pub recipients: u32,
-    /// Messages a second; none is as many as possible.
+    /// Messages per second; `None` means as fast as possible.
     pub rate: Option<f64>,
-    /// How much is sent.
+    /// How much mail to send.
     pub amount: Amount,
-    /// TLS from the first byte instead of `STARTTLS`.
+    /// Whether to use implicit TLS instead of `STARTTLS`.
     pub implicit: bool,
-    /// How the target treats it.
+    /// How the receiving server treats the mail.
     pub target: Behaviour,
 }
 
 /// Bytes in a MiB.
 pub(super) const MIB: f64 = (1 << 20) as f64;
 
-/// Sends mail as the workload says, after some that does not count.
+/// Warms the system up, then sends the workload and measures it.
 ///
 /// # Errors
 ///
-/// When the system refuses a message or loses it.
+/// Fails if the system rejects or loses a message.
 pub async fn flow(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
     let load = stage.load(workload)?;
     stage.warm_up(&load).await?;
     measure(stage, load).await
 }
 
-/// The same, and compares it with mail for one domain: before and after it, so that a machine or a
-/// server that gets slower favours neither.
+/// Measures the workload and compares it with mail for a single domain. The single-domain baseline
+/// runs both before and after, so that a gradual slowdown of the machine or the server does not
+/// bias the ratio.
 ///
 /// # Errors
 ///
@@ -72,8 +73,9 @@ pub async fn domains(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
     Ok(sample)
 }
 
-/// The same with so many sessions for each node, so that entries are as full in a large cluster as in a
-/// small one; and what follows from it for nodes on machines of their own.
+/// Measures the workload with its number of sessions per node, so that Raft entries are batched
+/// equally well in large and small clusters. Also extrapolates the rate for nodes on separate
+/// machines.
 ///
 /// # Errors
 ///
@@ -84,14 +86,15 @@ pub async fn nodes(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
     let mut sample = flow(stage, &workload).await?;
     let found = [Figure::Rate, Figure::Cpu, Figure::BenchCpu].map(|f| sample.figures.get(&f));
     if let [Some(rate), Some(cpu), Some(bench)] = found {
-        // Each node has all processors to itself, and keeps them as busy as they were here.
+        // Assume that each node has all CPUs to itself and keeps them as busy as they were in this
+        // run.
         let apart = f64::from(nodes) * rate * (cpu + bench) / cpu;
         sample.figures.insert(Figure::RateApart, apart);
     }
     Ok(sample)
 }
 
-/// Sends more at once than a server may hold in memory, from its first message on.
+/// Sends more data concurrently than a server may hold in memory, without a warm-up.
 ///
 /// # Errors
 ///
@@ -104,7 +107,7 @@ pub async fn crowd(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
     Ok(sample)
 }
 
-/// Sends a load and takes the figures.
+/// Sends a load and collects the metrics.
 ///
 /// # Errors
 ///
@@ -119,7 +122,7 @@ pub async fn measure(stage: &Stage<'_>, load: Load) -> Result<Sample> {
     Ok(sample(&sent, tally, &costs.since(&before), memory))
 }
 
-/// What the system and the bench itself cost.
+/// Resource usage of the system under test, the benchmark itself and the whole machine.
 struct Costs {
     system: Usage,
     bench: Usage,
@@ -129,7 +132,7 @@ struct Costs {
 impl Costs {
     fn now(running: &Running) -> Self {
         let system = Usage::of(&running.processes);
-        // The system's processes are children of this one.
+        // The system's processes are children of this process, so subtract their usage.
         let bench = Usage::of(&[std::process::id()]).since(system);
         Self { system, bench, processors: Processors::now() }
     }
@@ -163,7 +166,8 @@ fn sample(sent: &Sent, tally: &Tally, costs: &Costs, memory: u64) -> Sample {
         sample.figures.insert(Figure::PutOff, f64::from(sent.put_off));
     }
     sample.curves.insert(Curve::Accept, curve(&times.accept));
-    // The source that talks to the target itself has neither processes nor a second hop.
+    // When the source sends directly to the target, there are no server processes and no second
+    // hop.
     if memory > 0 {
         sample.figures.extend([
             (Figure::DeliverMedian, ms(&times.deliver, 0.5)),
@@ -177,12 +181,12 @@ fn sample(sent: &Sent, tally: &Tally, costs: &Costs, memory: u64) -> Sample {
     sample
 }
 
-/// Milliseconds that this part of the sorted microseconds does not exceed.
+/// The quantile `part` of sorted durations in microseconds, converted to milliseconds.
 pub(super) fn ms(sorted: &[u32], part: f64) -> f64 {
     f64::from(quantile(sorted, part)) / 1e3
 }
 
-/// What plots show of a distribution.
+/// The percentiles of a latency distribution that are plotted.
 pub(super) fn curve(sorted: &[u32]) -> Vec<(f64, f64)> {
     let parts = (0..20).map(|n| f64::from(n) * 5.0).chain([96.0, 97.0, 98.0, 99.0, 99.5, 99.9]);
     parts.map(|percent| (percent, ms(sorted, percent / 100.0))).collect()

@@ -1,4 +1,4 @@
-//! What Convoy is to reach on two processors, held against what was measured.
+//! Convoy's performance goals on two CPUs, and their comparison with the measurements.
 
 use std::fmt;
 
@@ -10,25 +10,25 @@ use super::results::Figure;
 use super::statistics::Spread;
 use super::systems::System::{self, Convoy, Convoy3};
 
-/// A figure and how good it should be.
+/// A metric and the bound that it should meet.
 #[derive(Clone, Copy, Debug)]
 pub struct Goal {
-    /// What it is about, with the unit.
+    /// A description of the metric, with its unit.
     pub about: &'static str,
-    /// How good it should be.
+    /// The bound to meet.
     pub bound: Bound,
-    /// The comparison that it belongs to.
+    /// The name of the scenario that measures it.
     pub scenario: &'static str,
     system: System,
     measure: Measure,
 }
 
-/// What the median of all rounds has to be.
+/// A bound on the median over all rounds.
 #[derive(Clone, Copy, Debug)]
 pub enum Bound {
-    /// This or more.
+    /// The median must be at least this value.
     Least(f64),
-    /// This or less.
+    /// The median must be at most this value.
     Most(f64),
 }
 
@@ -41,7 +41,7 @@ enum Measure {
 
 type Row = (&'static str, System, Measure, Bound);
 
-/// By the names of comparisons.
+/// The goals, grouped by scenario name.
 const GOALS: &[(&str, &[Row])] = &[
     (
         "flow",
@@ -71,14 +71,14 @@ const GOALS: &[(&str, &[Row])] = &[
     (
         "crowd",
         &[
-            ("messages put off", Convoy, Itself(Figure::PutOff), Most(0.0)),
-            // `max-bytes-in-flight`, for the node as a whole.
+            ("messages deferred", Convoy, Itself(Figure::PutOff), Most(0.0)),
+            // `max-bytes-in-flight`, applied to the memory of the whole process.
             ("peak, MiB", Convoy, Itself(Figure::PeakMemory), Most(256.0)),
         ],
     ),
     ("backlog", BACKLOG),
     ("backlog-single", BACKLOG),
-    // `max-bytes-in-delivery`, and as much again.
+    // Twice `max-bytes-in-delivery`.
     ("backlog-5m", &[("draining, MiB", Convoy, Itself(Figure::DrainMemory), Most(512.0))]),
 ];
 
@@ -93,7 +93,7 @@ const BACKLOG: &[Row] = &[
     ("sending after a restart, s", Convoy, Itself(Figure::Sending), Most(5.0)),
 ];
 
-/// The goals for which there are figures, and those figures.
+/// Returns each goal that was measured, with its measurement.
 pub fn measured(report: &Report) -> impl Iterator<Item = (Goal, Spread)> {
     all().filter_map(|goal| Some((goal, goal.figure(report)?)))
 }
@@ -111,7 +111,8 @@ fn all() -> impl Iterator<Item = Goal> {
 }
 
 impl Goal {
-    /// None also where other mail was sent than the goal is for.
+    /// The measurement for this goal; `None` if there is none or the workload differed from the
+    /// scenario's default.
     fn figure(&self, report: &Report) -> Option<Spread> {
         let scenario = report.scenarios.iter().find(|scenario| scenario.name == self.scenario);
         let scenario = scenario.filter(|scenario| scenario.is_as_listed())?;
@@ -125,7 +126,7 @@ impl Goal {
 }
 
 impl Bound {
-    /// Is the median good enough?
+    /// Whether the median meets the bound.
     #[must_use]
     pub fn is_met(self, by: Spread) -> bool {
         match self {
@@ -150,7 +151,7 @@ mod tests {
     use crate::bench::scenarios::scenarios;
 
     #[test]
-    fn every_goal_is_measured_by_some_comparison() {
+    fn every_goal_is_measured_by_a_scenario() {
         for goal in all() {
             let scenario = scenarios().into_iter().find(|one| one.name == goal.scenario);
             assert!(scenario.is_some_and(|one| one.systems.contains(&goal.system)), "{goal:?}");

@@ -1,5 +1,5 @@
-//! How many TLS handshakes with new clients a server gets done. The measure is a server that makes
-//! them, says one line, and nothing else.
+//! The TLS handshake benchmark: how many full handshakes per second a server completes. The
+//! baseline is a server that only handshakes and sends one line.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,25 +22,26 @@ use super::source::{Amount, Load, SERVER_NAME};
 use super::stage::Stage;
 use super::wire::Wire;
 
-/// How long it is measured when the workload names no time.
+/// The duration of the measurement if the workload does not specify one.
 const TIME: Duration = Duration::from_secs(3);
 const QUIT: &[u8] = b"QUIT\r\n";
 const BYE: &[u8] = b"221 2.0.0 bye\r\n";
 
-/// Where connections go.
+/// The server to connect to.
 #[derive(Clone)]
 struct Aim {
     to: Vec<SocketAddr>,
     tls: TlsConnector,
-    /// The server speaks first.
+    /// Whether the server sends a greeting.
     greets: bool,
 }
 
-/// Counts connections that make a handshake and end. None resumes a session.
+/// Measures the rate of connections that complete a handshake and close, without session
+/// resumption.
 ///
 /// # Errors
 ///
-/// When a handshake fails.
+/// Fails if a handshake fails.
 pub async fn handshakes(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
     let tls = TlsConnector::from(without_tickets(&stage.bench.client));
     let Workload { sessions, amount, .. } = *workload;
@@ -49,7 +50,7 @@ pub async fn handshakes(stage: &Stage<'_>, workload: &Workload) -> Result<Sample
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let aim = Aim { to: vec![listener.local_addr()?], tls, greets: false };
         let acceptor = TlsAcceptor::from(Arc::clone(&stage.bench.server));
-        // It ends with this function.
+        // The server task is aborted when this set is dropped.
         let mut server = JoinSet::new();
         server.spawn(serve(listener, acceptor));
         rate(&aim, sessions, time).await?
@@ -61,11 +62,11 @@ pub async fn handshakes(stage: &Stage<'_>, workload: &Workload) -> Result<Sample
     Ok(Sample { figures: [(Figure::Handshakes, rate)].into(), ..Sample::default() })
 }
 
-/// Sends each message over a connection of its own. None resumes a session.
+/// Sends each message over a new connection, without session resumption.
 ///
 /// # Errors
 ///
-/// When the system refuses a message or loses it.
+/// Fails if the system rejects or loses a message.
 pub async fn connections(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
     let load = Load { tls: without_tickets(&stage.bench.client), ..stage.load(workload)? };
     stage.warm_up(&load).await?;
@@ -78,7 +79,7 @@ fn without_tickets(tls: &ClientConfig) -> Arc<ClientConfig> {
     Arc::new(tls)
 }
 
-/// Connections a second.
+/// Measures connections per second.
 async fn rate(aim: &Aim, sessions: u32, time: Duration) -> Result<f64> {
     let (count, began) = (Arc::new(AtomicU32::new(0)), Instant::now());
     let mut clients = JoinSet::new();

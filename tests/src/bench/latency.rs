@@ -1,5 +1,6 @@
-//! How long a server takes to accept a message when it is not overloaded: at half of the rate that
-//! it manages, against a synced write to the same disk, and a bare log that gets the same messages.
+//! The latency benchmark: how long a server takes to accept a message at half of its maximum rate.
+//! The baselines are one fsync on the same disk, and a bare write-ahead log that receives the same
+//! messages.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, Write as _};
@@ -19,17 +20,17 @@ use super::source::Load;
 use super::stage::Stage;
 use super::statistics::quantile;
 
-/// Synced writes that are timed.
+/// The number of fsyncs to time.
 const SYNCS: usize = 200;
 
-/// Finds the highest rate, and measures at half of it.
+/// Finds the maximum rate, then measures latency at half of that rate.
 ///
 /// # Errors
 ///
-/// When the system refuses a message or loses it.
+/// Fails if the system rejects or loses a message.
 pub async fn latency(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
     let highest = flow(stage, workload).await?;
-    let rate = highest.figures.get(&Figure::Rate).copied().context("no rate")? / 2.0;
+    let rate = highest.figures.get(&Figure::Rate).copied().context("the run measured no rate")? / 2.0;
     let directory = stage.directory.clone();
     let sync = spawn_blocking(move || sync(&directory)).await??;
     let load = Load { rate: Some(rate), ..stage.load(workload)? };
@@ -51,7 +52,7 @@ pub async fn latency(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
     Ok(sample)
 }
 
-/// Milliseconds that it takes to append 4 KiB to a file and to have them on the disk, as a rule.
+/// The median time, in milliseconds, to append 4 KiB to a file and fsync it.
 fn sync(directory: &Path) -> Result<f64> {
     let path = directory.join("sync");
     let mut file = File::create(&path)?;
@@ -67,12 +68,13 @@ fn sync(directory: &Path) -> Result<f64> {
     Ok(f64::from(quantile(&times, 0.5).max(1)) / 1e3)
 }
 
-/// Microseconds from when each message was due until it was on the disk, sorted, where one thread
-/// does nothing but write all that are due and sync: a server can hardly be faster.
+/// Runs a bare write-ahead log: one thread that only writes all due messages and syncs. This is
+/// close to a lower bound for any server. Returns, sorted, the microseconds from each message's due
+/// time until it was on disk.
 fn bare_log(directory: &Path, sizes: &[usize], rate: f64) -> Result<Vec<u32>> {
     let path = directory.join("bare-log");
     let mut file = File::create(&path)?;
-    // What is written over has its place on the disk, so that a sync writes nothing but messages.
+    // Preallocate the file, so that a sync writes only message data and no metadata.
     let all: usize = sizes.iter().sum();
     io::copy(&mut io::repeat(b'.').take(all as u64), &mut file)?;
     file.sync_all()?;
@@ -83,7 +85,7 @@ fn bare_log(directory: &Path, sizes: &[usize], rate: f64) -> Result<Vec<u32>> {
         let wait = due(times.len(), rate).saturating_sub(began.elapsed());
         if !wait.is_zero() {
             thread::sleep(wait);
-            // That the timer is late does not count, as in the source.
+            // As in the load source, timer lateness is not counted as latency.
             awake = began.elapsed();
         }
         let batch = ready(times.len()..sizes.len(), rate, began.elapsed());
@@ -101,12 +103,12 @@ fn bare_log(directory: &Path, sizes: &[usize], rate: f64) -> Result<Vec<u32>> {
     Ok(times)
 }
 
-/// When a message is due, counted from the first.
+/// The due time of a message, relative to the first message.
 fn due(number: usize, rate: f64) -> Duration {
     Duration::from_secs_f64(number as f64 / rate)
 }
 
-/// Those of the rest that are due by now.
+/// The leading messages of `rest` that are due at `now`.
 fn ready(rest: Range<usize>, rate: f64, now: Duration) -> Range<usize> {
     let start = rest.start;
     start..start + rest.take_while(|&number| due(number, rate) <= now).count()

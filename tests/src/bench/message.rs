@@ -1,5 +1,5 @@
-//! Messages that can be recognised cheaply: recipients are numbered, and the last line of a text
-//! names the recipients that it is for.
+//! Benchmark messages that are cheap to verify: recipients are numbered, and the last line of each
+//! message lists the recipients that it is for.
 
 use std::io::Write as _;
 use std::ops::Range;
@@ -7,18 +7,19 @@ use std::ops::Range;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-/// Characters of a line of text, as in an attachment.
+/// Characters per body line, as in a base64 attachment.
 const WIDTH: usize = 76;
 const LINE: usize = WIDTH + 2;
-/// Texts begin at different lines of the pool, so that no two that are stored together are alike.
+/// The number of different start lines in the pool. Bodies start at different lines, so that
+/// messages stored together are not identical.
 const SHIFT: usize = 4096;
-/// Longer texts are written from the pool without a copy.
+/// Bodies longer than this are written straight from the pool, without copying.
 const LONG: usize = 48 << 10;
 
-/// What messages are made of.
+/// Generates the envelopes and contents of benchmark messages.
 #[derive(Debug)]
 pub struct Stationery {
-    /// Lines of random base64: what is written to disk cannot be made smaller by compression.
+    /// Lines of random base64, so that compression cannot shrink what is written to disk.
     pool: Vec<u8>,
     sizes: Vec<usize>,
     domains: u32,
@@ -26,8 +27,8 @@ pub struct Stationery {
 }
 
 impl Stationery {
-    /// For messages of these sizes, each as likely as the others, to so many domains. The seed
-    /// decides on texts, and on which message has which size.
+    /// Creates a generator for messages of `sizes`, chosen with equal probability, to `domains`
+    /// domains. The seed determines the contents and the size of each message.
     #[must_use]
     pub fn new(sizes: &[usize], domains: u32, seed: u32) -> Self {
         let longest = sizes.iter().copied().max().unwrap_or(0);
@@ -41,24 +42,26 @@ impl Stationery {
         Self { pool, sizes: sizes.to_vec(), domains: domains.max(1), seed }
     }
 
-    /// To how many domains messages go.
+    /// The number of recipient domains.
     #[must_use]
     pub const fn domains(&self) -> u32 {
         self.domains
     }
 
-    /// Size of the message that begins with this recipient.
+    /// The size of the message whose first recipient is `first`.
     #[must_use]
     pub fn size(&self, first: u32) -> usize {
         self.sizes[mixed(first ^ self.seed) % self.sizes.len()]
     }
 
-    /// All recipients of a message are in one domain; those of the next are in the next.
+    /// The domain of a message. All its recipients share one domain, and messages use the domains
+    /// round-robin.
     fn domain(&self, to: &Range<u32>) -> u32 {
         to.start / (to.end - to.start) % self.domains
     }
 
-    /// Writes the commands up to `DATA`. The size is announced, as mail servers do.
+    /// Writes the commands up to and including `DATA`. `MAIL` declares `SIZE`, as real mail servers
+    /// do.
     pub fn envelope(&self, to: Range<u32>, out: &mut Vec<u8>) {
         let (size, domain) = (self.size(to.start), self.domain(&to));
         let _infallible = write!(out, "MAIL FROM:<bench@client.example> SIZE={size}\r\n");
@@ -68,8 +71,8 @@ impl Stationery {
         out.extend_from_slice(b"DATA\r\n");
     }
 
-    /// The text with its final dot, in pieces to be written one after the other; `out` is scratch
-    /// space. The middle piece is empty unless the text is long.
+    /// Returns the message data with its final dot, as pieces to write in order; `out` is scratch
+    /// space. The middle piece is empty unless the message is long.
     pub fn text<'a>(&'a self, to: Range<u32>, out: &'a mut Vec<u8>) -> [&'a [u8]; 3] {
         let domain = self.domain(&to);
         let Range { start, end } = to;
@@ -96,14 +99,14 @@ impl Stationery {
 const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 const MARK: &str = "for ";
-/// The last line is never longer, its line ends included.
+/// The maximum length of a message's last line, including line endings.
 pub const LAST_LINE: usize = 64;
 
 fn mixed(number: u32) -> usize {
     (number.wrapping_mul(0x9e37_79b9) >> 8) as usize
 }
 
-/// Number of a recipient in an argument of `RCPT`.
+/// Parses the recipient number from a `RCPT` argument.
 #[must_use]
 pub fn recipient(argument: &[u8]) -> Option<u32> {
     let local = argument.trim_ascii_start().strip_prefix(b"<m")?;
@@ -111,7 +114,7 @@ pub fn recipient(argument: &[u8]) -> Option<u32> {
     number(&local[..end])
 }
 
-/// The recipients that a text is for, by its end without the final dot.
+/// Parses the recipients that a message is for from its last line. `text` excludes the final dot.
 #[must_use]
 pub fn addressees(text: &[u8]) -> Option<Range<u32>> {
     let start = text.iter().rposition(|&byte| byte == b'\n')? + 1;
@@ -129,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_have_their_size_and_name_their_recipients() {
+    fn messages_have_the_expected_size_and_list_their_recipients() {
         let stationery = Stationery::new(&[4096, 100_000], 3, 1);
         let mut seen = Vec::new();
         for start in 0..20 {
@@ -138,16 +141,16 @@ mod tests {
             let text = stationery.text(to.clone(), &mut out).concat();
             let size = stationery.size(to.start);
             assert!(text.len().abs_diff(size) < LINE, "{} bytes, not {size}", text.len());
-            let end = text.strip_suffix(b"\r\n.\r\n").expect("the final dot");
+            let end = text.strip_suffix(b"\r\n.\r\n").expect("the message ends with the final dot");
             assert_eq!(addressees(end), Some(to));
-            assert!(end[end.len() - LAST_LINE..].contains(&b'\n'), "a long last line");
+            assert!(end[end.len() - LAST_LINE..].contains(&b'\n'), "the last line is too long");
             seen.push(size);
         }
         assert!(seen.contains(&4096) && seen.contains(&100_000), "{seen:?}");
     }
 
     #[test]
-    fn envelopes_read_back() {
+    fn recipient_numbers_can_be_parsed_from_the_envelope() {
         let mut out = Vec::new();
         Stationery::new(&[100], 2, 1).envelope(7..9, &mut out);
         let text = String::from_utf8(out).expect("ASCII");

@@ -1,4 +1,4 @@
-//! The report as a page of its own: tables and plots, without anything from elsewhere.
+//! The benchmark report as a self-contained HTML page with tables and SVG plots.
 
 use std::fmt::Write as _;
 
@@ -11,7 +11,7 @@ const WIDTH: f64 = 640.0;
 const HEIGHT: f64 = 260.0;
 const LEFT: f64 = 70.0;
 const BOTTOM: f64 = 40.0;
-/// Colours that differ for those who see few of them, too.
+/// A palette that colour-blind readers can distinguish.
 const COLOURS: &[&str] =
     &["#888888", "#0072b2", "#56b4e9", "#e69f00", "#000000", "#d55e00", "#009e73", "#cc79a7"];
 
@@ -20,14 +20,13 @@ const STYLE: &str = "body{font:15px sans-serif;max-width:1200px;margin:2em auto;
     border-bottom:1px solid #ddd}td:first-child{text-align:left}svg{margin:1em 1em 0 0}\
     text{font:12px sans-serif}";
 
-/// The whole page.
+/// Renders the whole page.
 #[must_use]
 pub fn page(report: &Report) -> String {
     let mut page = format!(
-        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Convoy: bench</title>\
-         <style>{STYLE}</style><h1>Convoy beside other servers</h1>\
-         <p>{}. Medians of all rounds; what the figures mean is in \
-         docs/performance.md.</p>\n",
+        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Convoy: \
+         bench</title><style>{STYLE}</style><h1>Convoy compared with other servers</h1><p>{}. \
+         Values are medians over all rounds; docs/performance.md explains the metrics.</p>\n",
         report.machine()
     );
     if let Some(goals) = report.goals() {
@@ -56,7 +55,8 @@ const fn colour(system: System) -> &'static str {
     COLOURS[system as usize % COLOURS.len()]
 }
 
-/// What the comparison is about: a bar for each system, and a line from the least to the most.
+/// A bar chart of the scenario's headline metric: one bar per system, with a line from the minimum
+/// to the maximum.
 fn bars(report: &Report, scenario: &Scenario) -> String {
     let Some(figure) = scenario.play.headline() else { return String::new() };
     let systems = report.systems(scenario.name).into_iter();
@@ -89,7 +89,7 @@ fn bars(report: &Report, scenario: &Scenario) -> String {
     svg + &format!("<text x=\"130\" y=\"{below}\">{}</text></svg>\n", figure.title())
 }
 
-/// A curve of each system, from its last run.
+/// A line chart with one curve per system, taken from its last run.
 fn lines(report: &Report, scenario: &Scenario, curve: Curve) -> String {
     let points = |sample: &Sample| sample.curves.get(&curve).filter(|all| all.len() > 1).cloned();
     let last = |system: System| {

@@ -1,4 +1,4 @@
-//! What came out of all runs: tables for people, JSON for programs.
+//! The benchmark report: the results of all runs, as text tables and as JSON.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,48 +11,48 @@ use super::scenarios::Scenario;
 use super::statistics::Spread;
 use super::systems::System;
 
-/// One run.
+/// One run of one system in one scenario.
 #[derive(Clone, Debug)]
 pub struct Run {
-    /// Which comparison it belongs to.
+    /// The name of the scenario.
     pub scenario: &'static str,
-    /// What was measured.
+    /// The system under test.
     pub system: System,
-    /// Runs of the same round are compared with each other.
+    /// The round number. Ratios are computed between runs of the same round.
     pub round: u32,
-    /// The figures, or why there are none.
+    /// The results, or the error that made the run fail.
     pub result: Result<Sample, String>,
 }
 
-/// Everything that was measured.
+/// The results of all runs.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// Processors.
+    /// The number of CPUs.
     pub cores: usize,
-    /// How much longer each sync was made to take.
+    /// The delay that was added to each fsync.
     pub sync_delay: Option<Duration>,
-    /// The comparisons, in order.
+    /// The scenarios, in the order in which they ran.
     pub scenarios: Vec<Scenario>,
     /// All runs.
     pub runs: Vec<Run>,
-    /// What could not be measured here, and why.
+    /// The systems that could not be measured on this machine, with the reason.
     pub skipped: Vec<(System, String)>,
 }
 
-/// The server that others are compared with.
+/// The server that the others are compared with.
 const PEER: System = System::Postfix;
-/// What the machine could do at most.
+/// The upper bound for this machine: the source sending directly to the target.
 const LIMIT: System = System::Straight;
-/// From so much time on that the host of a virtual machine keeps, the report says so.
+/// The report warns if CPU steal time reaches this percentage.
 const STOLEN_PERCENT: f64 = 5.0;
 
 impl Report {
-    /// Notes what is not installed.
+    /// Records the systems that are not installed as skipped.
     pub fn skip(&mut self, systems: &[System], peers: &Path) {
         for system in systems {
             let Some(file) = system.missing(peers) else { continue };
             if !self.skipped.iter().any(|(known, _)| known == system) {
-                self.skipped.push((*system, format!("there is no {}", file.display())));
+                self.skipped.push((*system, format!("{} does not exist", file.display())));
             }
         }
     }
@@ -61,7 +61,7 @@ impl Report {
         self.runs.iter().filter(move |run| run.scenario == scenario && run.system == system)
     }
 
-    /// What a comparison measured.
+    /// The systems that were measured in a scenario.
     #[must_use]
     pub fn systems(&self, scenario: &str) -> Vec<System> {
         let mut found: Vec<System> =
@@ -71,7 +71,7 @@ impl Report {
         found
     }
 
-    /// A figure over all rounds.
+    /// The median and range of a metric over all rounds.
     #[must_use]
     pub fn spread(&self, scenario: &str, system: System, figure: Figure) -> Option<Spread> {
         let runs = self.of(scenario, system).filter_map(|run| run.result.as_ref().ok());
@@ -80,7 +80,7 @@ impl Report {
         )
     }
 
-    /// What a comparison is about, divided by that of another system in the same round.
+    /// The headline metric of `system` divided by that of `to`, computed within each round.
     #[must_use]
     pub fn ratio(&self, scenario: &Scenario, system: System, to: System) -> Option<Spread> {
         let figure = scenario.play.headline()?;
@@ -92,27 +92,27 @@ impl Report {
         Spread::of(&self.of(scenario.name, system).filter_map(pair).collect::<Vec<_>>())
     }
 
-    /// Did every run have a result?
+    /// Whether every run produced a result.
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.runs.iter().all(|run| run.result.is_ok())
     }
 
-    /// What all was measured on.
+    /// Describes the machine that the benchmark ran on.
     #[must_use]
     pub fn machine(&self) -> String {
-        let slowed = self.sync_delay.map(|delay| format!(", each sync held up for {delay:?}"));
+        let slowed = self.sync_delay.map(|delay| format!(", each fsync delayed by {delay:?}"));
         let samples = self.runs.iter().filter_map(|run| run.result.as_ref().ok());
         let stolen = samples.filter_map(|sample| sample.figures.get(&Figure::Stolen).copied());
         let stolen = stolen.fold(0.0, f64::max);
         let shared = (stolen >= STOLEN_PERCENT).then(|| {
-            format!("; the host kept up to {stolen:.0} % of their time, which spoils ratios, too")
+            format!("; CPU steal time reached {stolen:.0} %, which also distorts the ratios")
         });
         let (slowed, shared) = (slowed.unwrap_or_default(), shared.unwrap_or_default());
-        format!("{} processors{slowed}{shared}", self.cores)
+        format!("{} CPUs{slowed}{shared}", self.cores)
     }
 
-    /// The tables.
+    /// Renders the report as text tables.
     #[must_use]
     pub fn table(&self) -> String {
         let mut text = format!("\n{}\n", self.machine());
@@ -126,16 +126,16 @@ impl Report {
             }
         }
         for (system, why) in &self.skipped {
-            text += &format!("\n{} is not measured: {why}\n", system.name());
+            text += &format!("\n{} was skipped: {why}\n", system.name());
         }
         if let Some(goals) = self.goals() {
             text +=
-                &format!("\ngoals: what Convoy is to reach on two processors\n{}", aligned(&goals));
+                &format!("\ngoals: Convoy's performance targets on two CPUs\n{}", aligned(&goals));
         }
         text
     }
 
-    /// The table of goals, its head first; none when none was measured.
+    /// The table of goals, starting with its header row; `None` if no goal was measured.
     #[must_use]
     pub fn goals(&self) -> Option<Vec<Vec<String>>> {
         let row = |(Goal { scenario, about, bound, .. }, found): (Goal, Spread)| {
@@ -148,7 +148,7 @@ impl Report {
         (rows.len() > 1).then_some(rows)
     }
 
-    /// A table of a comparison, its head first.
+    /// The table of a scenario, starting with its header row.
     #[must_use]
     pub fn rows(&self, scenario: &Scenario) -> Vec<Vec<String>> {
         let (name, systems) = (scenario.name, self.systems(scenario.name));
@@ -178,7 +178,7 @@ impl Report {
         std::iter::once(head).chain(systems.iter().map(row)).collect()
     }
 
-    /// The whole as JSON.
+    /// The whole report as JSON.
     #[must_use]
     pub fn json(&self) -> Value {
         let scenarios = self.scenarios.iter().map(|scenario| {
@@ -252,7 +252,7 @@ fn shown(spread: Option<Spread>, digits: usize) -> String {
     spread.map_or_else(|| "-".to_owned(), |spread| format!("{spread:.digits$}"))
 }
 
-/// Columns below each other: the first to the left, figures to the right.
+/// Aligns rows in columns: the first column to the left, the numbers to the right.
 fn aligned(rows: &[Vec<String>]) -> String {
     let columns = rows.first().map_or(0, Vec::len);
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
@@ -280,9 +280,9 @@ mod tests {
     }
 
     #[test]
-    fn ratios_are_made_within_a_round() {
+    fn ratios_are_computed_within_a_round() {
         let failed = Run {
-            result: Err("lost 1, repeated 0, not as sent 0: no result".to_owned()),
+            result: Err("lost 1, duplicated 0, corrupted 0: no result".to_owned()),
             ..run(System::Postfix, 3, 0.0)
         };
         let runs = vec![
@@ -294,10 +294,10 @@ mod tests {
             failed,
         ];
         let scenario = scenarios().into_iter().find(|scenario| scenario.name == "flow");
-        let scenario = scenario.expect("there is one");
+        let scenario = scenario.expect("the scenario exists");
         let scenarios = vec![scenario.clone()];
         let report = Report { scenarios, runs, ..Report::default() };
-        let ratio = report.ratio(&scenario, System::Convoy, System::Postfix).expect("two pairs");
+        let ratio = report.ratio(&scenario, System::Convoy, System::Postfix).expect("two rounds have both results");
         assert_eq!((ratio.median, ratio.least, ratio.most), (7.5, 5.0, 10.0));
         assert!(!report.is_good());
         let table = report.table();
@@ -306,18 +306,18 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_that_others_use_much_is_named() {
+    fn high_cpu_steal_time_is_reported() {
         for (stolen, is_named) in [(1.0, false), (12.0, true)] {
             let figures = [(Figure::Stolen, stolen)].into();
             let result = Ok(Sample { figures, ..Sample::default() });
             let runs = vec![Run { result, ..run(System::Convoy, 1, 0.0) }];
             let report = Report { runs, ..Report::default() };
-            assert_eq!(report.machine().contains("the host kept"), is_named, "{stolen}");
+            assert_eq!(report.machine().contains("CPU steal time"), is_named, "{stolen}");
         }
     }
 
     #[test]
-    fn goals_are_held_against_the_mail_that_they_are_for() {
+    fn goals_apply_only_to_their_default_workload() {
         let rates = [(System::Postfix, 100.0), (System::Convoy, 1100.0), (System::Convoy3, 500.0)];
         let runs = rates.map(|(system, rate)| run(system, 1, rate)).to_vec();
         let mut report = Report { scenarios: scenarios(), runs, ..Report::default() };
@@ -325,7 +325,7 @@ mod tests {
             ["flow: one node, x postfix", "11.0", ">= 12", "MISSED"],
             ["flow: three nodes, x postfix", "5.00", ">= 5", "reached"],
         ];
-        assert_eq!(report.goals().expect("two were measured")[1..], expected);
+        assert_eq!(report.goals().expect("two goals were measured")[1..], expected);
         report.scenarios[0].workload.sessions = 200;
         assert_eq!(report.goals(), None);
     }

@@ -1,131 +1,135 @@
-//! What is measured, and how it is called.
+//! Benchmark metrics and their names in tables, plots and JSON.
 
 use std::collections::BTreeMap;
 
-/// One kind of figure.
+/// A scalar result of a benchmark run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Figure {
-    /// Messages a second, from the first byte in until all are delivered.
+    /// Messages per second, from the first byte sent until the last delivery.
     Rate,
-    /// Messages a second, from the first byte in until all are accepted.
+    /// Messages per second, from the first byte sent until the last message is accepted.
     AcceptRate,
-    /// Messages a second if each node had such a machine to itself; not measured, but worked out.
+    /// Messages per second if each node had a machine like this one to itself. Extrapolated, not
+    /// measured.
     RateApart,
-    /// Connections a second that make a handshake and end.
+    /// Connections per second that complete a TLS handshake and close.
     Handshakes,
-    /// Until the `250`, half of the messages.
+    /// Median latency until the `250` reply.
     AcceptMedian,
-    /// The same, all but one in a hundred.
+    /// 99th percentile of the latency until the `250` reply.
     AcceptMost,
-    /// From the `250` until the delivery, half of the messages.
+    /// Median latency from the `250` reply to delivery.
     DeliverMedian,
-    /// The same, all but one in a hundred.
+    /// 99th percentile of the latency from the `250` reply to delivery.
     DeliverMost,
-    /// Processor time of a message.
+    /// CPU time of the system under test per message.
     Cpu,
-    /// Processor time of source and target for a message.
+    /// CPU time of the source and the target per message.
     BenchCpu,
-    /// Percent of the time in which the processors worked for neither the system nor the bench.
+    /// Percentage of CPU time used by processes other than the system under test and the benchmark.
     Others,
-    /// Percent of the time in which the processors had nothing to do.
+    /// Percentage of CPU time spent idle.
     Idle,
-    /// Percent of the time that the host of a virtual machine gave them to others.
+    /// Percentage of CPU time stolen by the hypervisor.
     Stolen,
-    /// Bytes written to disk for each byte of mail.
+    /// Write amplification: bytes written to disk per byte of mail.
     Written,
-    /// Memory when the last message was accepted.
+    /// Memory use when the last message was accepted.
     Memory,
-    /// The most memory that there was at any time.
+    /// Peak memory use.
     PeakMemory,
-    /// How often a message had to be offered again.
+    /// How often a message was deferred and had to be resubmitted.
     PutOff,
-    /// Messages a second, in percent of those to one domain.
+    /// The message rate as a percentage of the rate with a single recipient domain.
     DomainsRate,
-    /// Processor time of a message, in percent of that with one domain.
+    /// CPU time per message as a percentage of that with a single recipient domain.
     DomainsCpu,
-    /// One small synced write to the same disk.
+    /// Latency of one small write and fsync on the same disk.
     Sync,
-    /// How many of those the slowest but one in a hundred messages took until their `250`.
+    /// 99th percentile of the latency until the `250` reply, as a multiple of the fsync latency.
     AcceptSyncs,
-    /// Until a bare log has a message on the disk, half of the messages.
+    /// Median latency until a bare write-ahead log has a message on disk.
     LogMedian,
-    /// The same, all but one in a hundred.
+    /// 99th percentile of the latency until a bare write-ahead log has a message on disk.
     LogMost,
-    /// How many times that the slowest but one in a hundred messages took until their `250`.
+    /// 99th percentile of the latency until the `250` reply, as a multiple of the bare log's.
     AcceptLogs,
-    /// Recipients that waited.
+    /// The number of recipients in the backlog.
     Queued,
-    /// Memory before any mail.
+    /// Memory use before any mail is sent.
     IdleMemory,
-    /// The most memory while the backlog came.
+    /// Peak memory use while the backlog was building up.
     BacklogMemory,
-    /// The most memory while it went out.
+    /// Peak memory use while the backlog was draining.
     DrainMemory,
-    /// How fast the last tenth of the backlog was accepted, in percent of the first tenth.
+    /// The accept rate for the last tenth of the backlog, as a percentage of that for the first
+    /// tenth.
     Growth,
-    /// The same of the processor time of a message.
+    /// CPU time per message for the last tenth of the backlog, as a percentage of that for the
+    /// first tenth.
     GrowthCpu,
-    /// From the start on the backlog after `SIGKILL` until mail is accepted.
+    /// Time from a restart with the backlog, after `SIGKILL`, until mail is accepted.
     Recovered,
-    /// From the start on the backlog until mail is accepted.
+    /// Time from a restart with the backlog, after a clean shutdown, until mail is accepted.
     Ready,
-    /// From the start on the backlog until the first of it is delivered.
+    /// Time from a restart with the backlog until the first delivery.
     Sending,
-    /// Recipients a second while the backlog goes out.
+    /// Recipients delivered per second while the backlog drains.
     DrainRate,
 }
 
-/// Something that changes along an axis.
+/// A series of points to plot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Curve {
-    /// Milliseconds until the `250` by the share of messages that took no longer.
+    /// Latency until the `250` reply, in milliseconds, by percentile.
     Accept,
-    /// The same until a bare log has them on the disk.
+    /// Latency until a bare write-ahead log has the message on disk, in milliseconds, by
+    /// percentile.
     Log,
-    /// The same from the `250` until the delivery.
+    /// Latency from the `250` reply to delivery, in milliseconds, by percentile.
     Deliver,
-    /// MiB by seconds.
+    /// Memory use in MiB over time in seconds.
     Memory,
-    /// Recipients that wait by seconds.
+    /// Queued recipients over time in seconds.
     Backlog,
 }
 
-/// What came out of one run.
+/// The results of one run.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Sample {
-    /// Single figures.
+    /// The scalar results.
     pub figures: BTreeMap<Figure, f64>,
-    /// Points by their place on the axis.
+    /// The series to plot, as (x, y) points.
     pub curves: BTreeMap<Curve, Vec<(f64, f64)>>,
 }
 
 impl Curve {
-    /// All, in the order of plots.
+    /// All curves, in the order in which they are plotted.
     pub const ALL: &[Self] = &[Self::Accept, Self::Log, Self::Deliver, Self::Memory, Self::Backlog];
 
     const fn row(self) -> (&'static str, &'static str, &'static str) {
         match self {
             Self::Accept => ("accept_ms", "milliseconds until the 250", "% of messages"),
-            Self::Log => ("log_ms", "milliseconds until a bare log has it", "% of messages"),
+            Self::Log => ("log_ms", "milliseconds until a bare log has it on disk", "% of messages"),
             Self::Deliver => ("deliver_ms", "milliseconds from 250 to delivery", "% of messages"),
             Self::Memory => ("memory_mib", "memory in MiB", "seconds"),
-            Self::Backlog => ("backlog", "recipients that wait", "seconds"),
+            Self::Backlog => ("backlog", "queued recipients", "seconds"),
         }
     }
 
-    /// Its name in JSON.
+    /// The curve's key in the JSON report.
     #[must_use]
     pub const fn key(self) -> &'static str {
         self.row().0
     }
 
-    /// What the points show.
+    /// The label of the y axis.
     #[must_use]
     pub const fn title(self) -> &'static str {
         self.row().1
     }
 
-    /// What the axis shows.
+    /// The label of the x axis.
     #[must_use]
     pub const fn axis(self) -> &'static str {
         self.row().2
@@ -133,7 +137,7 @@ impl Curve {
 }
 
 impl Figure {
-    /// All, in the order of columns.
+    /// All metrics, in column order.
     pub const ALL: &[Self] = &[
         Self::Rate,
         Self::AcceptRate,
@@ -189,7 +193,7 @@ impl Figure {
             Self::Written => ("written_per_byte", "written/byte", 2),
             Self::Memory => ("memory_mib", "MiB", 0),
             Self::PeakMemory => ("peak_mib", "peak MiB", 0),
-            Self::PutOff => ("put_off", "put off", 0),
+            Self::PutOff => ("put_off", "deferred", 0),
             Self::DomainsRate => ("percent_of_one_domain", "% of one domain", 0),
             Self::DomainsCpu => ("cpu_percent_of_one_domain", "its CPU %", 0),
             Self::Sync => ("sync_ms", "fsync ms", 2),
@@ -210,19 +214,19 @@ impl Figure {
         }
     }
 
-    /// Its name in JSON.
+    /// The metric's key in the JSON report.
     #[must_use]
     pub const fn key(self) -> &'static str {
         self.row().0
     }
 
-    /// Its name in tables.
+    /// The metric's column heading.
     #[must_use]
     pub const fn title(self) -> &'static str {
         self.row().1
     }
 
-    /// Digits after the point.
+    /// The number of decimal places to print.
     #[must_use]
     pub const fn digits(self) -> usize {
         self.row().2

@@ -1,4 +1,4 @@
-//! What is compared.
+//! The benchmark scenarios.
 
 use std::time::Duration;
 
@@ -15,48 +15,48 @@ use super::systems::System;
 use super::target::Behaviour;
 use crate::receiver::Manner;
 
-/// One comparison.
+/// A workload and the systems that are compared under it.
 #[derive(Clone, Debug)]
 pub struct Scenario {
-    /// Its name.
+    /// The name, as given to `--only`.
     pub name: &'static str,
-    /// What it shows.
+    /// A one-line description.
     pub about: &'static str,
-    /// How it is measured.
+    /// The measurement method.
     pub play: Play,
-    /// What is compared, unless the command line says otherwise.
+    /// The systems to compare, unless the command line overrides them.
     pub systems: &'static [System],
-    /// The mail.
+    /// The mail to send.
     pub workload: Workload,
-    /// How often each is measured.
+    /// How many times each system is measured.
     pub rounds: u32,
-    /// How much is sent when there is little time; none leaves the comparison out.
+    /// How much to send with `--quick`; `None` skips the scenario in that mode.
     pub quick: Option<Amount>,
 }
 
-/// How something is measured.
+/// A measurement method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Play {
-    /// As much mail as goes through.
+    /// Maximum throughput.
     Flow,
-    /// The same, by turns with mail for one domain.
+    /// Maximum throughput, alternating with a single-domain baseline.
     Domains,
-    /// The same, with sessions for each node.
+    /// Maximum throughput, with the sessions multiplied by the number of nodes.
     Nodes,
-    /// More at once than may be in memory.
+    /// More concurrent message data than the server may hold in memory.
     Crowd,
-    /// Half as much as goes through.
+    /// Latency at half of the maximum throughput.
     Latency,
-    /// Connections without mail.
+    /// TLS handshakes without mail.
     Handshakes,
-    /// A connection for each message.
+    /// A new connection for each message.
     Connections,
-    /// Mail that cannot be sent at first.
+    /// A backlog that cannot be delivered at first.
     Backlog,
 }
 
 impl Play {
-    /// The figure by which systems are compared.
+    /// The metric by which systems are compared.
     #[must_use]
     pub const fn headline(self) -> Option<Figure> {
         match self {
@@ -70,7 +70,7 @@ impl Play {
     ///
     /// # Errors
     ///
-    /// When it fails, or loses or repeats a message.
+    /// Fails if the system fails, or loses or duplicates a message.
     pub async fn run(self, bench: &Bench, system: System, workload: &Workload) -> Result<Sample> {
         let play = async |stage: &mut Stage<'_>| match self {
             Self::Flow => flow(stage, workload).await,
@@ -104,7 +104,7 @@ const fn seconds(seconds: u64) -> Amount {
     Amount::Time(Duration::from_secs(seconds))
 }
 
-/// The mail that comparisons differ from.
+/// The default workload, which the scenarios modify.
 fn usual() -> Workload {
     Workload {
         sizes: vec![4 * KIB],
@@ -124,7 +124,7 @@ impl Scenario {
         Self { name, about, play: Play::Flow, systems: ONE_NODE, workload, rounds: 1, quick: None }
     }
 
-    /// Is its mail that of [`scenarios`]? For how long it is sent does not matter.
+    /// Whether the workload is still the one defined in [`scenarios`], ignoring its duration.
     #[must_use]
     pub fn is_as_listed(&self) -> bool {
         scenarios().into_iter().filter(|listed| listed.name == self.name).any(|mut listed| {
@@ -138,7 +138,7 @@ impl Scenario {
     }
 }
 
-/// All comparisons.
+/// All scenarios.
 #[must_use]
 pub fn scenarios() -> Vec<Scenario> {
     [of_mail(), of_clients(), of_targets(), of_backlogs()].concat()
@@ -159,7 +159,7 @@ fn of_mail() -> Vec<Scenario> {
             systems: &[System::Convoy, System::Convoy3, System::Convoy5, System::Convoy9],
             ..Scenario::new(
                 "nodes",
-                "clusters on this machine, 20 sessions for each node",
+                "clusters on this machine, 20 sessions per node",
                 longer(),
             )
         },
@@ -195,7 +195,7 @@ fn of_clients() -> Vec<Scenario> {
             quick: Some(seconds(2)),
             ..Scenario::new(
                 "latency",
-                "half of the rate that each can do",
+                "latency at half of each server's maximum rate",
                 Workload { amount: seconds(8), ..usual() },
             )
         },
@@ -204,7 +204,7 @@ fn of_clients() -> Vec<Scenario> {
             quick: Some(seconds(2)),
             ..Scenario::new(
                 "handshakes",
-                "connections that make a handshake and end, 50 at a time, TLS from the first byte",
+                "handshake-only connections, 50 concurrent, implicit TLS",
                 Workload { implicit: true, ..sessions(50) },
             )
         },
@@ -212,7 +212,7 @@ fn of_clients() -> Vec<Scenario> {
             play: Play::Connections,
             ..Scenario::new(
                 "connections",
-                "one message of 1 KiB over each connection",
+                "one message of 1 KiB per connection",
                 Workload { per_connection: Some(1), sizes: vec![KIB], ..sessions(50) },
             )
         },
@@ -230,12 +230,12 @@ fn of_targets() -> Vec<Scenario> {
     vec![
         one(
             "slow-target",
-            "a target that takes ten connections, 300 ms to greet and 20 ms for a message",
+            "a target that allows ten connections and takes 300 ms to greet and 20 ms per message",
             Behaviour { manner: slow, greeting_delay: ms(300) },
         ),
         one(
             "deferrals",
-            "a target that answers 451 to one message in ten",
+            "a target that replies 451 to one message in ten",
             Behaviour { manner: deferring, ..Behaviour::default() },
         ),
     ]
@@ -254,7 +254,7 @@ fn of_backlogs() -> Vec<Scenario> {
             )
         }
     };
-    let about = "recipients that wait, ten to a message, a restart, and their delivery";
+    let about = "a backlog with ten recipients per message, a restart, then delivery";
     let mut long =
         one("backlog-5m", "400 messages of 5 MiB for 200 slow domains", 1, 5 * KIB * KIB);
     long.workload.amount = Amount::Messages(400);
@@ -262,7 +262,7 @@ fn of_backlogs() -> Vec<Scenario> {
     long.workload.target.manner.delay = Duration::from_secs(1)..=Duration::from_secs(1);
     vec![
         Scenario { quick: Some(Amount::Messages(10_000)), ..one("backlog", about, 10, 4 * KIB) },
-        one("backlog-single", "the same with a message of 1 KiB for each recipient", 1, KIB),
+        one("backlog-single", "a backlog with one message of 1 KiB per recipient, a restart, then delivery", 1, KIB),
         long,
     ]
 }

@@ -1,5 +1,6 @@
-//! A disk whose syncs take longer, as those in clouds and those without a protected cache do: the bench
-//! is run once more, with a library that holds up each sync of it and of all servers that it starts.
+//! Slow disk emulation, for cloud volumes and disks without a power-protected cache. The benchmark
+//! re-executes itself with a preloaded library that delays every fsync, in its own process and in
+//! all servers that it starts.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -11,19 +12,19 @@ use tokio::process::Command;
 
 use crate::shim::{ALWAYS_SLOW, Shim};
 
-/// Is this the bench that was run once more?
+/// Whether this process is the re-executed benchmark.
 #[must_use]
 pub fn is_slowed() -> bool {
     std::env::var_os(ALWAYS_SLOW).is_some()
 }
 
-/// Runs this program as it was called, and lets each sync take so much longer.
+/// Re-executes this program with the same arguments, adding `delay` to each fsync.
 ///
 /// # Errors
 ///
-/// When the library cannot be built, or the program does not start.
+/// Fails if the library cannot be built or the program does not start.
 pub async fn run_slowed(delay: Duration) -> Result<ExitStatus> {
-    // Servers load the library as users of their own.
+    // The directory must be world-readable, because servers load the library under their own users.
     let directory =
         tempfile::Builder::new().permissions(Permissions::from_mode(0o755)).tempdir()?;
     let shim = Shim::build(directory.path())?;

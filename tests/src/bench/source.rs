@@ -1,5 +1,5 @@
-//! The load source: sessions that send numbered messages as fast as they are answered, or at a
-//! given rate.
+//! The load generator: SMTP sessions that send numbered messages, either as fast as the server
+//! replies or at a fixed rate.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -20,60 +20,61 @@ use super::counters::Tally;
 use super::message::Stationery;
 use super::wire::{Socket, Wire, for_tls};
 
-/// How much is sent.
+/// How much mail to send.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Amount {
-    /// So many messages.
+    /// A fixed number of messages.
     Messages(u32),
-    /// As many as are answered in this time.
+    /// As many messages as the server accepts in this time.
     Time(Duration),
 }
 
-/// What is sent, and how.
+/// What to send, and how.
 #[derive(Clone, Debug)]
 pub struct Load {
-    /// Listeners; sessions are dealt out to them in turn.
+    /// The listeners, to which sessions are assigned round-robin.
     pub to: Vec<SocketAddr>,
-    /// Whom to trust.
+    /// The TLS client configuration, with the trusted CA.
     pub tls: Arc<rustls::ClientConfig>,
-    /// TLS from the first byte instead of `STARTTLS`.
+    /// Whether to use implicit TLS instead of `STARTTLS`.
     pub implicit: bool,
-    /// Sessions at a time.
+    /// The number of concurrent sessions.
     pub sessions: u32,
-    /// Messages over one connection; none is no limit.
+    /// Messages per connection; `None` means no limit.
     pub per_connection: Option<u32>,
-    /// Recipients of a message.
+    /// Recipients per message.
     pub recipients: u32,
-    /// Sizes and domains.
+    /// Generates the messages, and determines their sizes and domains.
     pub stationery: Arc<Stationery>,
-    /// Messages a second over all sessions; without it each sends as fast as it is answered.
+    /// Messages per second over all sessions. With `None`, each session sends as fast as the server
+    /// replies.
     pub rate: Option<f64>,
-    /// How much is sent.
+    /// How much mail to send.
     pub amount: Amount,
 }
 
-/// What a load came to.
+/// A summary of a load that was sent.
 #[derive(Clone, Debug)]
 pub struct Sent {
-    /// Numbers of its recipients.
+    /// The numbers of its recipients.
     pub recipients: Range<u32>,
-    /// How many messages they are.
+    /// The number of messages.
     pub messages: u32,
-    /// When its first session began.
+    /// When the first session began.
     pub began: Instant,
-    /// Messages that had to be offered again after a temporary refusal.
+    /// How often a message was deferred and had to be resubmitted.
     pub put_off: u32,
-    /// Bytes of all texts.
+    /// The total size of all messages, in bytes.
     pub bytes: u64,
 }
 
-/// The name that servers' certificates have.
+/// The host name in the servers' certificates.
 pub const SERVER_NAME: &str = "localhost";
-/// How long a single step of a session may take.
+/// The timeout for one step of a session.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Before a message is offered again that was put off.
+/// The delay before a deferred message is resubmitted.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How often a message is offered in vain.
+/// The maximum number of attempts per message.
 const TRIES: u32 = 500;
 
 /// A connection over which a message can be sent.
@@ -83,7 +84,7 @@ struct Shared {
     load: Load,
     tally: Arc<Tally>,
     began: Instant,
-    /// Messages that may still be sent.
+    /// The number of messages that the sessions have claimed so far.
     sent: AtomicU32,
     put_off: AtomicU32,
 }
@@ -98,13 +99,14 @@ struct Ticket {
 ///
 /// # Errors
 ///
-/// When a server refuses a message for good, does not answer or breaks a session.
+/// Fails if a server rejects a message permanently, times out or drops a session.
 pub async fn send(load: Load, tally: &Arc<Tally>) -> Result<Sent> {
     let first = tally.taken();
     let addresses: Vec<_> = load.to.iter().copied().cycle().take(load.sessions as usize).collect();
     let mut open = Vec::new();
     if load.rate.is_some() && load.per_connection.is_none() {
-        // Else the slowest messages would be those that were due during the handshakes.
+        // Connect in advance, or the messages due during the handshakes would dominate the tail
+        // latency.
         for address in &addresses {
             open.push(timeout(PATIENCE, connect(&load, *address)).await??);
         }
@@ -128,7 +130,7 @@ pub async fn send(load: Load, tally: &Arc<Tally>) -> Result<Sent> {
 }
 
 impl Shared {
-    /// The next message, once it is due; none when all is sent.
+    /// Waits until the next message is due and returns it; `None` when everything is sent.
     async fn next(&self) -> Option<Ticket> {
         let number = self.sent.fetch_add(1, Ordering::Relaxed);
         let enough = match (self.load.amount, self.load.rate) {
@@ -144,11 +146,11 @@ impl Shared {
         let Some(rate) = self.load.rate else { return Some(Ticket { to, due: now }) };
         let due = self.began + Duration::from_secs_f64(f64::from(number) / rate);
         if due <= now {
-            // All sessions were busy when it was due; that counts.
+            // All sessions were busy at the due time. That wait counts as latency.
             return Some(Ticket { to, due });
         }
         sleep_until(due).await;
-        // That the timer is late does not count.
+        // Timer lateness does not count as latency.
         Some(Ticket { to, due: Instant::now() })
     }
 }
@@ -161,12 +163,12 @@ async fn session(
     let mut next = shared.next().await;
     while let Some(ticket) = next {
         let over = connection(&shared, address, open.take(), ticket).await;
-        next = over.with_context(|| format!("a session with {address}"))?;
+        next = over.with_context(|| format!("in a session with {address}"))?;
     }
     Ok(())
 }
 
-/// One connection; gives the message that the next one has to send.
+/// Sends messages over one connection. Returns the first message for the next connection, if any.
 async fn connection(
     shared: &Shared,
     address: SocketAddr,
@@ -189,7 +191,7 @@ async fn connection(
             Some(next) if !full => ticket = next,
             next => {
                 wire.write(b"QUIT\r\n").await?;
-                // A server may close without a word.
+                // A server may close the connection without replying to QUIT.
                 let _ = timeout(PATIENCE, wire.reply()).await;
                 return Ok(next);
             }
@@ -197,11 +199,11 @@ async fn connection(
     }
 }
 
-/// A session in which a message can be sent.
+/// Opens a TLS session that is ready for `MAIL`.
 ///
 /// # Errors
 ///
-/// When the server does not answer as it should, or the handshake fails.
+/// Fails on an unexpected reply or a failed handshake.
 pub async fn connect(load: &Load, address: SocketAddr) -> Result<Session> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
@@ -235,16 +237,16 @@ async fn transaction<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Result<()> {
     for _ in 0..TRIES {
         let offered = offer(&shared.load.stationery, wire, ticket.to.clone(), scratch);
-        if timeout(PATIENCE, offered).await.context("no answer")?? {
+        if timeout(PATIENCE, offered).await.context("timed out waiting for a reply")?? {
             return Ok(());
         }
         shared.put_off.fetch_add(1, Ordering::Relaxed);
         sleep(PAUSE).await;
     }
-    Err(anyhow!("put off too often: {}", String::from_utf8_lossy(wire.line())))
+    Err(anyhow!("deferred too often: {}", String::from_utf8_lossy(wire.line())))
 }
 
-/// Offers a message once; false when it was put off.
+/// Makes one attempt to submit a message. Returns false if it was deferred.
 async fn offer<S: AsyncRead + AsyncWrite + Unpin>(
     stationery: &Stationery,
     wire: &mut Wire<S>,
@@ -255,7 +257,7 @@ async fn offer<S: AsyncRead + AsyncWrite + Unpin>(
     stationery.envelope(to.clone(), scratch);
     wire.write(scratch).await?;
     let mut refused = None;
-    // MAIL and the recipients; their replies come together with that to DATA.
+    // Read the replies to MAIL and to each RCPT, which are pipelined together with DATA.
     for _ in 0..=to.len() {
         let code = wire.reply().await?;
         if code != 250 {
@@ -264,7 +266,7 @@ async fn offer<S: AsyncRead + AsyncWrite + Unpin>(
     }
     let go = wire.reply().await? == 354;
     if let Some((code, error)) = refused {
-        anyhow::ensure!(!go, "DATA is answered 354 after {error}");
+        anyhow::ensure!(!go, "the server replied 354 to DATA after {error}");
         return if code < 500 { Ok(false) } else { Err(error.into()) };
     }
     if !go {

@@ -1,4 +1,5 @@
-//! Where a run takes place: a system that was started for it, the target behind it, and the tally.
+//! The environment of a benchmark run: a freshly started system, the target server behind it, and
+//! the delivery counters.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,53 +17,53 @@ use super::target::{Behaviour, Target};
 use crate::certificates::{Authority, client_config};
 use crate::cluster::fresh_directory;
 
-/// What all runs share.
+/// The settings and certificates that all runs share.
 pub struct Bench {
     directory: PathBuf,
     certificate: PathBuf,
-    /// How sources speak TLS; they resume sessions.
+    /// The TLS configuration of the source, with session resumption enabled.
     pub client: Arc<rustls::ClientConfig>,
-    /// How the target speaks TLS.
+    /// The TLS configuration of the target.
     pub server: Arc<rustls::ServerConfig>,
-    /// Where Haraka and Exim are.
+    /// The directory in which Haraka and Exim are installed.
     pub peers: PathBuf,
-    /// More lines for Convoy's configuration.
+    /// Extra lines for Convoy's configuration.
     pub lines: Vec<String>,
-    /// Leave the directories of the systems behind.
+    /// Whether to keep the systems' directories after a run.
     pub keep: bool,
-    /// Decides on texts and their sizes.
+    /// The seed for message contents and sizes.
     pub seed: u32,
 }
 
-/// One system with what is around it.
+/// A running system under test, with its target and counters.
 pub struct Stage<'a> {
-    /// What all runs share.
+    /// The settings that all runs share.
     pub bench: &'a Bench,
-    /// What is measured.
+    /// The system under test.
     pub system: System,
-    /// Where it has its files.
+    /// The system's working directory.
     pub directory: PathBuf,
-    /// Its processes and listeners.
+    /// The system's processes and listeners.
     pub running: Running,
-    /// Where its mail goes.
+    /// The server to which the system delivers.
     pub target: Target,
-    /// What became of it.
+    /// The timestamps and delivery counts of all recipients.
     pub tally: Arc<Tally>,
 }
 
-/// Recipients that one run has at most.
+/// The maximum number of recipients in one run.
 const ROOM: u32 = 4_000_000;
-/// Messages before those that count, so that connections, caches and files are there.
+/// The number of unmeasured messages sent first, to open connections and files and to fill caches.
 const WARM_UP: u32 = 500;
-/// How long a run may take in all.
+/// The timeout for a whole run.
 const PATIENCE: Duration = Duration::from_secs(1200);
 
 impl Bench {
-    /// Prepares a directory, which is emptied, and certificates.
+    /// Empties the directory and creates certificates in it.
     ///
     /// # Errors
     ///
-    /// When the directory cannot be written to.
+    /// Fails if the directory is not writable.
     pub fn new(directory: &Path) -> Result<Self> {
         let directory = fresh_directory(&directory.display().to_string())?;
         let authority = Authority::new("bench")?;
@@ -79,11 +80,12 @@ impl Bench {
         })
     }
 
-    /// Starts a system, has `play` measure it, ends it, and looks whether all mail came once.
+    /// Starts a system, measures it with `play`, stops it, and checks that all mail arrived exactly
+    /// once.
     ///
     /// # Errors
     ///
-    /// When the system does not start, refuses mail, or loses or repeats a message.
+    /// Fails if the system does not start, rejects mail, or loses or duplicates a message.
     pub async fn run(
         &self,
         system: System,
@@ -114,7 +116,7 @@ impl Bench {
         let running = system.start(&setting).await?;
         let mut stage = Stage { bench: self, system, directory, running, target, tally };
         let played = tokio::time::timeout(PATIENCE, play(&mut stage)).await;
-        let played = played.context("the run takes too long").flatten();
+        let played = played.context("the run timed out").flatten();
         if played.is_err() {
             eprintln!("{}", stage.running.log());
         }
@@ -129,7 +131,8 @@ impl Bench {
 }
 
 impl Stage<'_> {
-    /// A run of a second system of the same kind, with a target of its own, while this one goes on.
+    /// Runs a second instance of the same system, with its own target, while this one keeps
+    /// running.
     ///
     /// # Errors
     ///
@@ -142,15 +145,15 @@ impl Stage<'_> {
         self.bench.run_in("second", self.system, behaviour, play).await
     }
 
-    /// The source's part of a run.
+    /// Builds the source's load for a workload.
     ///
     /// # Errors
     ///
-    /// When the system does not take TLS in the way that is asked for.
+    /// Fails if the workload needs implicit TLS and the system has no such listener.
     pub fn load(&self, workload: &Workload) -> Result<Load> {
         let Running { listeners, encrypted, .. } = &self.running;
         let to = if workload.implicit { encrypted } else { listeners };
-        ensure!(!to.is_empty(), "it is not set up for TLS from the first byte");
+        ensure!(!to.is_empty(), "the system has no listener with implicit TLS");
         Ok(Load {
             to: to.clone(),
             tls: Arc::clone(&self.bench.client),
@@ -168,11 +171,11 @@ impl Stage<'_> {
         })
     }
 
-    /// Sends what does not count: to each domain something.
+    /// Sends unmeasured warm-up mail, at least one message to each domain.
     ///
     /// # Errors
     ///
-    /// When it is not all delivered.
+    /// Fails if not all of it is delivered.
     pub async fn warm_up(&self, load: &Load) -> Result<()> {
         let amount = Amount::Messages(WARM_UP.max(load.stationery.domains()));
         let load = Load { amount, rate: None, recipients: 1, ..load.clone() };

@@ -1,20 +1,20 @@
-//! Figures that came out of several rounds.
+//! Summary statistics over several rounds.
 
 use std::fmt;
 
-/// The middle of several figures, and how far they lie apart.
+/// The median and range of several values.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spread {
-    /// Half of the figures are smaller.
+    /// The median.
     pub median: f64,
-    /// The smallest.
+    /// The minimum.
     pub least: f64,
-    /// The largest.
+    /// The maximum.
     pub most: f64,
 }
 
 impl Spread {
-    /// None without figures.
+    /// Summarizes the values; `None` if there are none.
     #[must_use]
     pub fn of(figures: &[f64]) -> Option<Self> {
         let mut sorted = figures.to_vec();
@@ -29,7 +29,7 @@ impl Spread {
         Some(Self { median, least, most })
     }
 
-    /// All figures times a factor.
+    /// Multiplies the median and the range by a factor.
     #[must_use]
     pub fn times(self, factor: f64) -> Self {
         let [median, least, most] =
@@ -37,14 +37,14 @@ impl Spread {
         Self { median, least, most }
     }
 
-    /// The median without the rest.
+    /// Collapses the range, so that only the median is printed.
     #[must_use]
     pub const fn alone(self) -> Self {
         Self { median: self.median, least: self.median, most: self.median }
     }
 }
 
-/// `12.3 (11.0-14.1)`, or the median alone when all are the same in print.
+/// Prints `12.3 (11.0-14.1)`, or only the median if the minimum and maximum print the same.
 impl fmt::Display for Spread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let digits = f.precision().unwrap_or(1);
@@ -57,7 +57,7 @@ impl fmt::Display for Spread {
     }
 }
 
-/// The figure that this part of the sorted ones does not exceed; 0 without any.
+/// The quantile `part` (0 to 1) of sorted values, by nearest rank; 0 if there are none.
 #[must_use]
 pub fn quantile(sorted: &[u32], part: f64) -> u32 {
     let rank = (part * sorted.len() as f64).ceil() as usize;
@@ -69,18 +69,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spreads() {
+    fn median_and_range_are_computed_and_formatted() {
         assert_eq!(Spread::of(&[]), None);
-        let spread = Spread::of(&[3.0, 1.0, 2.0]).expect("there are figures");
+        let spread = Spread::of(&[3.0, 1.0, 2.0]).expect("the input is not empty");
         assert_eq!((spread.median, spread.least, spread.most), (2.0, 1.0, 3.0));
         assert_eq!(format!("{spread:.0}"), "2 (1-3)");
-        let spread = Spread::of(&[4.0, 1.0]).expect("there are figures");
+        let spread = Spread::of(&[4.0, 1.0]).expect("the input is not empty");
         assert_eq!(spread.median, 2.5);
         assert_eq!(format!("{:.1}", Spread::of(&[2.0, 2.01]).expect("figures")), "2.0");
     }
 
     #[test]
-    fn quantiles() {
+    fn quantiles_use_the_nearest_rank() {
         let sorted: Vec<u32> = (1..=100).collect();
         assert_eq!([0.5, 0.99, 1.0].map(|part| quantile(&sorted, part)), [50, 99, 100]);
         assert_eq!(quantile(&[7], 0.5), 7);

@@ -1,5 +1,5 @@
-//! The servers that are measured. Each is started afresh in a directory of its own, takes mail over
-//! TLS on loopback and passes it on over TLS to the target.
+//! The systems under test. Each one starts fresh in its own directory, accepts mail over TLS on
+//! loopback, and relays it over TLS to the target.
 
 mod convoy;
 mod exim;
@@ -19,19 +19,20 @@ use self::program::Program;
 use crate::cluster::Cluster;
 use crate::programs::Postfix;
 
-/// What is measured.
+/// A system under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, clap::ValueEnum)]
 pub enum System {
-    /// The source talks to the target itself: what the bench can do at most. Where handshakes are
-    /// counted, a server that does nothing but send back what it gets.
+    /// No server: the source sends directly to the target, which gives the benchmark's upper bound.
+    /// In the handshake scenario, a minimal server that only replies to one line.
     Straight,
-    /// One node.
+    /// A single Convoy node.
     Convoy,
-    /// Three nodes that share the machine; every message is on the disks of two before its 250.
+    /// Three nodes on this machine; every message is on the disks of two nodes before the 250
+    /// reply.
     Convoy3,
-    /// Five nodes on the machine.
+    /// Five nodes on this machine.
     Convoy5,
-    /// Nine nodes on the machine.
+    /// Nine nodes on this machine.
     Convoy9,
     /// Postfix, as Debian packages it.
     Postfix,
@@ -43,43 +44,43 @@ pub enum System {
     Kumomta,
 }
 
-/// Where the packages of KumoMTA have their server.
+/// The path of the server binary in KumoMTA's packages.
 const KUMOD: &str = "/opt/kumomta/sbin/kumod";
 
-/// What a system is to work with.
+/// The settings with which a system is started.
 #[derive(Clone, Debug)]
 pub struct Setting {
-    /// An empty directory.
+    /// An empty working directory for the system.
     pub directory: PathBuf,
-    /// PEM file of key and certificate.
+    /// The PEM file with the server's key and certificate.
     pub certificate: PathBuf,
-    /// Where all mail goes.
+    /// The address to which all mail is relayed.
     pub target: SocketAddr,
-    /// The same with TLS from the first byte.
+    /// The target's address for implicit TLS.
     pub target_encrypted: SocketAddr,
-    /// Where Haraka and Exim are.
+    /// The directory in which Haraka and Exim are installed.
     pub peers: PathBuf,
-    /// More lines for Convoy's configuration.
+    /// Extra lines for Convoy's configuration.
     pub lines: Vec<String>,
 }
 
 /// A running system.
 pub struct Running {
-    /// Where it takes mail.
+    /// The addresses on which it accepts mail.
     pub listeners: Vec<SocketAddr>,
-    /// Where it takes mail with TLS from the first byte; not all are set up for that.
+    /// The addresses on which it accepts mail with implicit TLS; empty for some systems.
     pub encrypted: Vec<SocketAddr>,
-    /// Its processes; their children belong to it too.
+    /// Its process ids. Their child processes also count as part of the system.
     pub processes: Vec<u32>,
     kind: Kind,
 }
 
-/// How a system ends that is started again.
+/// How a system is stopped before a restart.
 #[derive(Clone, Copy, Debug)]
 pub enum End {
-    /// By `SIGTERM`.
+    /// A graceful shutdown with `SIGTERM`.
     Orderly,
-    /// By `SIGKILL`.
+    /// A crash, with `SIGKILL`.
     Killed,
 }
 
@@ -91,7 +92,7 @@ enum Kind {
 }
 
 impl System {
-    /// Its name in tables.
+    /// The system's name in tables.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -107,7 +108,7 @@ impl System {
         }
     }
 
-    /// How many nodes it has, if it is Convoy.
+    /// The number of nodes, if the system is Convoy.
     #[must_use]
     pub const fn nodes(self) -> Option<u8> {
         match self {
@@ -119,8 +120,8 @@ impl System {
         }
     }
 
-    /// The file whose absence keeps it from being measured; `peers` is where `make bench` puts
-    /// those that are not installed for everybody.
+    /// The path of the system's binary, if that is missing. `peers` is where `make bench` unpacks
+    /// the servers that are not installed system-wide.
     #[must_use]
     pub fn missing(self, peers: &Path) -> Option<PathBuf> {
         let file = match self {
@@ -132,15 +133,15 @@ impl System {
             Self::Exim => "exim/usr/sbin/exim4",
             Self::Kumomta => KUMOD,
         };
-        // An absolute path stays as it is.
+        // `join` leaves an absolute path unchanged.
         Some(peers.join(file)).filter(|path| !path.exists())
     }
 
-    /// Starts it.
+    /// Starts the system.
     ///
     /// # Errors
     ///
-    /// When it is not installed or does not start.
+    /// Fails if it is not installed or does not start.
     pub async fn start(self, setting: &Setting) -> Result<Running> {
         match self {
             Self::Straight => {
@@ -164,7 +165,7 @@ impl Running {
     /// Starts a server that stays in the foreground and has one listener.
     async fn of_program(command: Command, directory: &Path, listener: SocketAddr) -> Result<Self> {
         let program = Program::start(command, directory, listener).await?;
-        let process = program.pid().context("the server has ended")?;
+        let process = program.pid().context("the server has exited")?;
         Ok(Self {
             listeners: vec![listener],
             encrypted: Vec::new(),
@@ -173,11 +174,11 @@ impl Running {
         })
     }
 
-    /// Ends it in an orderly way.
+    /// Shuts the system down gracefully.
     ///
     /// # Errors
     ///
-    /// When it does not end so.
+    /// Fails if it does not exit cleanly.
     pub async fn stop(self) -> Result<()> {
         match self.kind {
             Kind::Straight => Ok(()),
@@ -187,19 +188,19 @@ impl Running {
         }
     }
 
-    /// Ends it and starts it on the same queue; gives the moment of the start.
+    /// Stops the system and restarts it on the same queue. Returns the time of the restart.
     ///
     /// # Errors
     ///
-    /// When it does not end or start, or is not made for this.
+    /// Fails if it does not stop or start, or does not support restarts.
     pub async fn restart(&mut self, end: End) -> Result<Instant> {
-        let Kind::Convoy(cluster) = &mut self.kind else { bail!("it is not started again here") };
+        let Kind::Convoy(cluster) = &mut self.kind else { bail!("only Convoy can be restarted") };
         let (began, processes) = convoy::restart(cluster, end).await?;
         self.processes = processes;
         Ok(began)
     }
 
-    /// The ends of its logs, for a failure.
+    /// The last lines of the system's logs, for failure reports.
     #[must_use]
     pub fn log(&self) -> String {
         match &self.kind {

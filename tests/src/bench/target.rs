@@ -1,5 +1,5 @@
-//! The receiving server: it takes mail over TLS as fast as it comes, looks for the final dot and at
-//! the last line, and keeps nothing but the tally.
+//! The benchmark's SMTP sink. It accepts mail over TLS at full speed, checks only the final dot and
+//! the last line, and stores nothing but counters.
 
 use std::io::{Error, Result};
 use std::net::SocketAddr;
@@ -23,17 +23,17 @@ use crate::receiver::Manner;
 /// How the target treats its clients.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Behaviour {
-    /// What it does with connections and messages.
+    /// Its limits, delays and deferral rates.
     pub manner: Manner,
-    /// How long it takes to greet.
+    /// The delay before the greeting.
     pub greeting_delay: Duration,
 }
 
 /// A running server; it stops when dropped.
 pub struct Target {
-    /// Where it listens.
+    /// Its address for `STARTTLS`.
     pub address: SocketAddr,
-    /// Where it listens with TLS from the first byte.
+    /// Its address for implicit TLS.
     pub encrypted: SocketAddr,
     desk: Arc<Desk>,
     _stop: watch::Sender<()>,
@@ -53,7 +53,7 @@ impl Target {
     ///
     /// # Errors
     ///
-    /// When no port can be had.
+    /// Fails if no port can be bound.
     pub async fn start(
         tally: &Arc<Tally>,
         tls: Arc<rustls::ServerConfig>,
@@ -83,7 +83,7 @@ impl Target {
         Ok(Self { address: open(false)?, encrypted: open(true)?, desk, _stop: stop })
     }
 
-    /// Takes no mail from now on, or takes it again. Open connections end at the next command.
+    /// Stops or resumes accepting mail. When closed, open connections end at their next command.
     pub fn set_closed(&self, closed: bool) {
         self.desk.closed.store(closed, Ordering::Relaxed);
     }
@@ -104,7 +104,7 @@ async fn listen(
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
-            // The only way to change is to go.
+            // Nothing is ever sent on this channel, so this fires when the target is dropped.
             _ = stopped.changed() => return,
         };
         let Ok((stream, _)) = accepted else { continue };
@@ -112,7 +112,7 @@ async fn listen(
         tokio::spawn(async move {
             let others = desk.open.fetch_add(1, Ordering::Relaxed);
             let full = others >= desk.behaviour.manner.most_connections || desk.is_closed();
-            // How a client ends its connection is its own business; what it lost, the tally sees.
+            // Connection errors are ignored; the counters reveal any lost mail.
             let _ = connection(stream, &desk, implicit, full).await;
             desk.open.fetch_sub(1, Ordering::Relaxed);
         });
@@ -134,7 +134,7 @@ async fn connection(stream: TcpStream, desk: &Desk, implicit: bool, full: bool) 
     Ok(())
 }
 
-/// A session from its beginning, unless there is no place for it.
+/// Greets the client and runs the session, or replies 421 if the server is full.
 async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<S>,
     desk: &Desk,
@@ -156,7 +156,7 @@ enum End {
     StartTls,
 }
 
-/// What a command asks for besides its reply.
+/// What the session does after replying to a command.
 enum Next {
     Command,
     Text,
@@ -194,7 +194,7 @@ async fn session<S: AsyncRead + AsyncWrite + Unpin>(
                 }
             }
         }
-        // One write for all commands that came together.
+        // Send the replies to pipelined commands in one write.
         if !replies.is_empty() {
             wire.write(&replies).await?;
             replies.clear();
@@ -215,7 +215,7 @@ fn command(
         if happens(manner.defer_recipients) {
             return (b"452 4.2.2 not now\r\n", Next::Command);
         }
-        // An address that is none of ours is seen when the text comes.
+        // An unknown address is detected later, when the message data arrives.
         recipients.push(recipient(&line[b"RCPT TO:".len()..]).unwrap_or(u32::MAX));
         return (b"250 2.1.5 ok\r\n", Next::Command);
     }
@@ -288,7 +288,7 @@ async fn take_text<S: AsyncRead + AsyncWrite + Unpin>(
         }
         _ => {
             desk.tally.spoiled();
-            Err(Error::other("the text is not for these recipients"))
+            Err(Error::other("the message does not match its envelope recipients"))
         }
     }
 }

@@ -1,21 +1,22 @@
-//! What processes cost: processor time, bytes written, memory. Those of a whole tree are added up,
-//! the ended ones included, because some servers are many short-lived processes.
+//! Resource usage from `/proc`: CPU time, bytes written and memory. Usage is summed over whole
+//! process trees, including exited children, because some servers consist of many short-lived
+//! processes.
 
 use std::collections::HashMap;
 use std::fs;
 use std::time::Duration;
 
-/// Costs of processes since their start.
+/// The resource usage of processes since they started.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Usage {
-    /// Processor time, user and system.
+    /// CPU time, user and system.
     pub cpu: Duration,
-    /// Bytes that went to disks.
+    /// Bytes written to disk.
     pub written: u64,
 }
 
 impl Usage {
-    /// Of these processes, their descendants, and those of them that have ended.
+    /// The usage of these processes and their descendants, including those that have exited.
     #[must_use]
     pub fn of(roots: &[u32]) -> Self {
         let all = tree(roots);
@@ -27,7 +28,7 @@ impl Usage {
         sum
     }
 
-    /// What came to it since.
+    /// The increase since `earlier`.
     #[must_use]
     pub fn since(self, earlier: Self) -> Self {
         let written = self.written.saturating_sub(earlier.written);
@@ -35,32 +36,32 @@ impl Usage {
     }
 }
 
-/// What all processors of the machine have done since its start, in ticks.
+/// The CPU time of the whole machine since boot, in clock ticks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Processors {
     all: u64,
-    /// They had nothing to do, or waited for a disk.
+    /// Time spent idle or in I/O wait.
     idle: u64,
-    /// They had work, and the host of this virtual machine did not let them run.
+    /// Steal time: the virtual machine had work, but the hypervisor did not run it.
     stolen: u64,
 }
 
 impl Processors {
-    /// As it is now; nothing where the system does not tell.
+    /// Reads the current values; all zero if the system does not provide them.
     #[must_use]
     pub fn now() -> Self {
         fs::read_to_string("/proc/stat").ok().and_then(|stat| Self::of(&stat)).unwrap_or_default()
     }
 
     fn of(stat: &str) -> Option<Self> {
-        // By proc_stat(5); the columns after the eighth are parts of those before.
+        // See proc_stat(5). The columns after the eighth are already included in earlier ones.
         let columns = stat.strip_prefix("cpu ")?.split_whitespace().take(8);
         let ticks: Vec<u64> = columns.map_while(|ticks| ticks.parse().ok()).collect();
         let [_, _, _, idle, disk, _, _, stolen] = ticks[..] else { return None };
         Some(Self { all: ticks.iter().sum(), idle: idle + disk, stolen })
     }
 
-    /// What came to it since.
+    /// The increase since `earlier`.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Self {
         Self {
@@ -70,13 +71,13 @@ impl Processors {
         }
     }
 
-    /// Percent of the time in which they were idle.
+    /// The percentage of time that the CPUs were idle.
     #[must_use]
     pub fn idle_percent(self) -> f64 {
         100.0 * self.idle as f64 / self.all.max(1) as f64
     }
 
-    /// Percent of the time in which they worked, but for `own`.
+    /// The percentage of time that the CPUs were busy, excluding `own`.
     #[must_use]
     pub fn others_percent(self, own: Duration) -> f64 {
         let own = own.as_secs_f64() * rustix::param::clock_ticks_per_second() as f64;
@@ -84,15 +85,15 @@ impl Processors {
         100.0 * (busy - own).max(0.0) / self.all.max(1) as f64
     }
 
-    /// Percent of the time that the host gave to others.
+    /// The percentage of time stolen by the hypervisor.
     #[must_use]
     pub fn stolen_percent(self) -> f64 {
         100.0 * self.stolen as f64 / self.all.max(1) as f64
     }
 }
 
-/// Resident memory in bytes of these processes and their descendants; what several share is counted
-/// once.
+/// The resident memory of these processes and their descendants, in bytes. Shared pages count once
+/// (PSS).
 #[must_use]
 pub fn memory(roots: &[u32]) -> u64 {
     let share = |process: &u32| {
@@ -103,7 +104,7 @@ pub fn memory(roots: &[u32]) -> u64 {
     tree(roots).iter().map(|(process, _)| share(process)).sum()
 }
 
-/// The most resident memory in bytes that each of these processes has ever had, added up.
+/// The sum of the peak resident memory of these processes, in bytes.
 #[must_use]
 pub fn peak_memory(processes: &[u32]) -> u64 {
     let status = |process| fs::read_to_string(format!("/proc/{process}/status"));
@@ -140,9 +141,9 @@ fn stat(process: u32) -> Option<Stat> {
 
 /// Reads a line of `/proc/PID/stat`.
 fn parse(line: &str) -> Option<Stat> {
-    // The name of the program may hold anything, but nothing after it has a bracket.
+    // The command name may contain any character, but no later field contains a parenthesis.
     let fields: Vec<&str> = line.rsplit_once(") ")?.1.split(' ').collect();
-    // Fields 14 to 17 by proc(5): own time and that of ended children.
+    // Fields 14 to 17 in proc(5): the CPU time of the process and of its exited children.
     let ticks: u64 = fields.get(11..15)?.iter().filter_map(|field| field.parse::<u64>().ok()).sum();
     let cpu =
         Duration::from_secs(ticks) / u32::try_from(rustix::param::clock_ticks_per_second()).ok()?;
@@ -154,7 +155,7 @@ fn written(process: u32) -> u64 {
     field(&io, "write_bytes:").saturating_sub(field(&io, "cancelled_write_bytes:"))
 }
 
-/// A number after a name at the beginning of a line.
+/// Parses the number after `name` at the start of a line.
 fn field(text: &str, name: &str) -> u64 {
     let found = text.lines().find_map(|line| line.strip_prefix(name));
     found.and_then(|rest| rest.split_whitespace().next()?.parse().ok()).unwrap_or(0)
@@ -165,16 +166,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_of_ended_children_count() {
+    fn cpu_time_of_exited_children_is_counted() {
         let line = "7 (a (b) c) S 1 7 7 0 -1 4194560 5 6 7 8 100 50 30 20 20 0 1 0 99 1 1";
-        let stat = parse(line).expect("a line of proc(5)");
+        let stat = parse(line).expect("the line has the format of proc(5)");
         let ticks = Duration::from_secs(200);
         let per_second = u32::try_from(rustix::param::clock_ticks_per_second()).expect("small");
         assert_eq!((stat.parent, stat.cpu), (1, ticks / per_second));
     }
 
     #[test]
-    fn time_that_the_host_keeps_is_not_idle() {
+    fn steal_time_is_not_counted_as_idle() {
         let earlier = Processors::of("cpu  10 0 10 10 10 0 0 10 7 0\ncpu0 1 2 3\n").unwrap();
         let later = Processors::of("cpu  90 5 50 40 20 5 10 30 9 0\ncpu0 1 2 3\n").unwrap();
         let between = later.since(earlier);
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_running_process_costs_something() {
+    fn a_running_process_has_nonzero_memory_use() {
         let own = [std::process::id()];
         assert!(memory(&own) > 100_000);
         assert!(tree(&own).iter().any(|(process, _)| *process == own[0]));

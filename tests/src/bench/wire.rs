@@ -1,4 +1,5 @@
-//! A socket read in large pieces and taken apart without copies, for either end of a session.
+//! A buffered SMTP stream for the benchmark's client and server, with large reads and zero-copy
+//! parsing.
 
 use std::io::{Error, ErrorKind, Result};
 use std::ops::Range;
@@ -7,38 +8,40 @@ use memchr::memchr;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
-/// Room for a whole TLS record and several small messages.
+/// The buffer size: enough for a whole TLS record and several small messages.
 const ROOM: usize = 64 << 10;
 
-/// What rustls reads from. It asks for 4 KiB at a time; this makes one system call of several.
+/// The socket under rustls. rustls reads 4 KiB at a time, and the buffer combines several such
+/// reads into one system call.
 pub type Socket = BufReader<TcpStream>;
 
-/// A socket for TLS to run over.
+/// Wraps a socket in a read buffer for use under TLS.
 #[must_use]
 pub fn for_tls(stream: TcpStream) -> Socket {
     BufReader::with_capacity(ROOM, stream)
 }
 
-/// Room for replies: whoever connects often should not spend its time on buffers.
+/// The buffer size for replies. It is small, so that a client that connects often spends little
+/// time allocating.
 const REPLIES: usize = 4 << 10;
 
-/// A stream and what has been read of it ahead.
+/// A stream with its read buffer.
 #[derive(Debug)]
 pub struct Wire<S> {
     stream: S,
     buffer: Vec<u8>,
     ahead: Range<usize>,
-    /// The last line taken, while nothing more is read.
+    /// The last line consumed; valid until the next read.
     line: Range<usize>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
-    /// A stream of which nothing has been read.
+    /// Wraps a stream with a buffer large enough for message data.
     pub fn new(stream: S) -> Self {
         Self::with_room(stream, ROOM)
     }
 
-    /// The same on the side that reads replies only.
+    /// Wraps a stream with a small buffer, for a client that reads only replies.
     pub fn of_client(stream: S) -> Self {
         Self::with_room(stream, REPLIES)
     }
@@ -47,30 +50,30 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         Self { stream, buffer: vec![0; room], ahead: 0..0, line: 0..0 }
     }
 
-    /// Gives the stream back.
+    /// Returns the underlying stream.
     ///
     /// # Errors
     ///
-    /// When more has been read than was taken: the other side spoke out of turn.
+    /// Fails if unconsumed input is buffered, which means that the peer sent data too early.
     pub fn into_inner(self) -> Result<S> {
         if self.ahead.is_empty() {
             return Ok(self.stream);
         }
-        Err(Error::new(ErrorKind::InvalidData, "bytes before the TLS handshake"))
+        Err(Error::new(ErrorKind::InvalidData, "unexpected data before the TLS handshake"))
     }
 
-    /// What has been read and not taken.
+    /// The buffered input that has not been consumed yet.
     #[must_use]
     pub fn ahead(&self) -> &[u8] {
         &self.buffer[self.ahead.clone()]
     }
 
-    /// Takes bytes that have been read.
+    /// Consumes `count` buffered bytes.
     pub fn take(&mut self, count: usize) {
         self.ahead.start = (self.ahead.start + count).min(self.ahead.end);
     }
 
-    /// Takes a line, if a whole one has been read; [`Wire::line`] shows it.
+    /// Consumes a line if a complete one is buffered; [`Wire::line`] then returns it.
     pub fn take_line(&mut self) -> bool {
         let Some(end) = memchr(b'\n', self.ahead()) else { return false };
         self.line = self.ahead.start..self.ahead.start + end;
@@ -78,23 +81,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         true
     }
 
-    /// The last line taken, without its line feed.
+    /// The last line consumed, without its line ending.
     #[must_use]
     pub fn line(&self) -> &[u8] {
         self.buffer[self.line.clone()].trim_ascii_end()
     }
 
-    /// Reads more.
+    /// Reads more input into the buffer.
     ///
     /// # Errors
     ///
-    /// When the stream has ended or breaks, or nobody takes what is there.
+    /// Fails at the end of the stream, on an I/O error, or if the buffer is full.
     pub async fn fill(&mut self) -> Result<()> {
         self.buffer.copy_within(self.ahead.clone(), 0);
         self.ahead = 0..self.ahead.len();
         self.line = 0..0;
         if self.ahead.end == self.buffer.len() {
-            return Err(Error::new(ErrorKind::InvalidData, "a line without an end"));
+            return Err(Error::new(ErrorKind::InvalidData, "line too long"));
         }
         let count = self.stream.read(&mut self.buffer[self.ahead.end..]).await?;
         if count == 0 {
@@ -104,21 +107,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         Ok(())
     }
 
-    /// Writes all of it.
+    /// Writes and flushes all of `bytes`.
     ///
     /// # Errors
     ///
-    /// When the stream breaks.
+    /// Fails on an I/O error.
     pub async fn write(&mut self, bytes: &[u8]) -> Result<()> {
         self.stream.write_all(bytes).await?;
         self.stream.flush().await
     }
 
-    /// Reads a whole reply and gives its code; [`Wire::line`] shows its last line.
+    /// Reads a complete reply and returns its code; [`Wire::line`] then returns its last line.
     ///
     /// # Errors
     ///
-    /// When the stream breaks, or what comes is no reply.
+    /// Fails on an I/O error, or if the input is not an SMTP reply.
     pub async fn reply(&mut self) -> Result<u16> {
         loop {
             while self.take_line() {
@@ -134,18 +137,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
     }
 
-    /// Reads a reply that has to have this code.
+    /// Reads a reply that must have this code.
     ///
     /// # Errors
     ///
-    /// When it has another one; the error holds its last line.
+    /// Fails if the code differs; the error contains the reply's last line.
     pub async fn expect(&mut self, code: u16) -> Result<()> {
         if self.reply().await? == code { Ok(()) } else { Err(self.unexpected()) }
     }
 
-    /// An error that holds the last line taken.
+    /// An error that quotes the last line consumed.
     #[must_use]
     pub fn unexpected(&self) -> Error {
-        Error::other(format!("unexpected: {}", String::from_utf8_lossy(self.line())))
+        Error::other(format!("unexpected reply: {}", String::from_utf8_lossy(self.line())))
     }
 }

@@ -1,4 +1,5 @@
-//! `make bench`: Convoy beside other servers under the same load; a table and `bench-report.json`.
+//! `make bench`: compares Convoy with other servers under the same load, prints tables and writes
+//! `bench-report.json`.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -16,83 +17,85 @@ use convoy_tests::bench::systems::System;
 use convoy_tests::bench::target::Behaviour;
 use convoy_tests::bench::{plots, slow_disk};
 
-/// Measures how fast servers take mail and pass it on, both over TLS, and what it costs them.
+/// Measures how fast mail servers accept and relay mail over TLS, and what resources they use.
 #[derive(Debug, Parser)]
 #[command(name = "bench", max_term_width = 100, after_help = EXAMPLES)]
 struct Arguments {
-    /// Run only this comparison; may be given more than once.
+    /// Run only this scenario; may be given more than once.
     #[arg(long, value_name = "NAME")]
     only: Vec<String>,
 
-    /// Measure only these, whatever the comparison is made for.
+    /// Measure these systems instead of each scenario's default ones.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     system: Vec<System>,
 
-    /// Rounds; each measures every system once. Without it, as many as a comparison needs.
+    /// Number of rounds; each round measures every system once. The default depends on the
+    /// scenario.
     #[arg(long, value_name = "N")]
     repeat: Option<u32>,
 
-    /// Three minutes instead of twenty: fewer comparisons and rounds, and a small backlog.
+    /// Finish in three minutes instead of twenty, with fewer scenarios and rounds and a small
+    /// backlog.
     #[arg(long)]
     quick: bool,
 
-    /// Send so many messages instead of as many as are accepted in some seconds.
+    /// Send this many messages instead of sending for a fixed time.
     #[arg(long, value_name = "N", conflicts_with = "seconds")]
     messages: Option<u32>,
 
-    /// Send for so long.
+    /// Send for this many seconds.
     #[arg(long, value_name = "S")]
     seconds: Option<f64>,
 
-    /// Sizes of messages, 4k or 4k,100k,2m; each is as likely as the others.
+    /// Message sizes, such as 4k or 4k,100k,2m; each is chosen with equal probability.
     #[arg(long, value_name = "BYTES", value_delimiter = ',', value_parser = size)]
     size: Vec<usize>,
 
-    /// Inbound sessions at a time.
+    /// Number of concurrent inbound sessions.
     #[arg(long, value_name = "N")]
     sessions: Option<u32>,
 
-    /// Recipient domains.
+    /// Number of recipient domains.
     #[arg(long, value_name = "N")]
     domains: Option<u32>,
 
-    /// Recipients of a message.
+    /// Recipients per message.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     recipients: Option<u32>,
 
-    /// Messages over one connection.
+    /// Messages per connection.
     #[arg(long, value_name = "N")]
     per_connection: Option<u32>,
 
-    /// Messages a second over all sessions, instead of as many as are answered.
+    /// Messages per second over all sessions. The default is as fast as the server replies.
     #[arg(long, value_name = "N")]
     rate: Option<f64>,
 
-    /// TLS from the first byte instead of STARTTLS.
+    /// Use implicit TLS instead of STARTTLS.
     #[arg(long)]
     implicit: bool,
 
-    /// Let the target wait so long before it answers a final dot.
+    /// Delay the target's reply to the end of data by this many milliseconds.
     #[arg(long, value_name = "MS")]
     reply_delay: Option<u64>,
 
-    /// Let the target wait so long before it greets.
+    /// Delay the target's greeting by this many milliseconds.
     #[arg(long, value_name = "MS")]
     greeting_delay: Option<u64>,
 
-    /// Let the target answer 451 to so many of a hundred messages.
+    /// Make the target reply 451 to this percentage of messages.
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(..100))]
     defer: Option<u8>,
 
-    /// Let the target answer 421 to more connections than these.
+    /// Make the target reply 421 to connections beyond this number.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     target_connections: Option<u32>,
 
-    /// Let every sync of every server take so much longer, as on a slower disk.
+    /// Add this many milliseconds to every fsync of every server, to emulate a slower disk.
     #[arg(long, value_name = "MS", value_parser = milliseconds)]
     sync_delay: Option<Duration>,
 
-    /// Decides on texts, and on which message has which size.
+    /// Seed that determines the content and size of each message.
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u32,
 
@@ -108,20 +111,20 @@ struct Arguments {
     #[arg(long, value_name = "FILE", default_value = "bench-report.json")]
     report: PathBuf,
 
-    /// Where the servers have their queues; it is emptied first. It should be on a disk, not in
+    /// Directory for the servers' queues; it is emptied first. It should be on a disk, not in
     /// memory.
     #[arg(long, value_name = "DIR", default_value = "/var/tmp/convoy-bench")]
     directory: PathBuf,
 
-    /// Where `make bench` has put Haraka and Exim.
+    /// Directory in which `make bench` has installed Haraka and Exim.
     #[arg(long, value_name = "DIR", default_value = "peers")]
     peers: PathBuf,
 
-    /// Leave configuration, logs and queue of the last server behind.
+    /// Keep the configuration, logs and queue of the last server.
     #[arg(long)]
     keep: bool,
 
-    /// List the comparisons and exit.
+    /// List the scenarios and exit.
     #[arg(long)]
     list: bool,
 }
@@ -141,9 +144,9 @@ fn size(text: &str) -> Result<usize> {
         Some(digits) => (digits, 1 << 20),
         None => (lower.as_str(), 1),
     };
-    let number: usize = digits.parse().context("a size is a number, with k or m after it")?;
+    let number: usize = digits.parse().context("a size must be a number with an optional suffix k or m")?;
     let size = number.checked_mul(unit).filter(|size| *size <= 64 << 20);
-    size.context("messages have 64m at most")
+    size.context("the maximum message size is 64m")
 }
 
 fn milliseconds(text: &str) -> Result<Duration> {
@@ -173,7 +176,7 @@ async fn main() -> ExitCode {
     }
 }
 
-/// A comparison with what the command line changes of it.
+/// Applies the command-line overrides to a scenario's workload.
 fn adapted(arguments: &Arguments, workload: Workload) -> Workload {
     let seconds = arguments.seconds.map(|seconds| Amount::Time(Duration::from_secs_f64(seconds)));
     let sizes = if arguments.size.is_empty() { workload.sizes } else { arguments.size.clone() };
@@ -226,7 +229,7 @@ async fn all(arguments: &Arguments) -> Result<bool> {
         if arguments.only.is_empty() { quick } else { named }
     };
     let chosen: Vec<Scenario> = scenarios().into_iter().filter(wanted).collect();
-    ensure!(!chosen.is_empty(), "no comparison has such a name; --list shows them");
+    ensure!(!chosen.is_empty(), "no scenario has that name; --list shows the names");
     for scenario in chosen {
         compare(arguments, &bench, &mut report, scenario).await?;
         write(&arguments.report, &format!("{:#}\n", report.json()))?;
@@ -237,7 +240,7 @@ async fn all(arguments: &Arguments) -> Result<bool> {
     } else {
         print!("{}", report.table());
         let path = arguments.report.display();
-        println!("\nbench: the report is in {path}, with plots beside it in HTML");
+        println!("\nbench: the report is in {path}, with plots in an HTML file next to it");
     }
     Ok(report.is_good())
 }
@@ -246,7 +249,7 @@ fn write(path: &Path, text: &str) -> Result<()> {
     std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// All rounds of one comparison.
+/// Runs all rounds of one scenario.
 async fn compare(
     arguments: &Arguments,
     bench: &Bench,
@@ -266,7 +269,7 @@ async fn compare(
     report.scenarios.push(Scenario { workload: workload.clone(), ..scenario });
     for round in 1..=rounds {
         for at in 0..systems.len() {
-            // Another one begins each time, so that none is always the last.
+            // Rotate the order in each round, so that no system always runs last.
             let system = systems[(at + round as usize - 1) % systems.len()];
             let result = play.run(bench, system, &workload).await.map_err(|e| format!("{e:#}"));
             tell(name, round, system, &result);
@@ -279,7 +282,7 @@ async fn compare(
 fn tell(scenario: &str, round: u32, system: System, result: &Result<Sample, String>) {
     let shown = match result {
         Ok(sample) => {
-            // The first figure is what it is about.
+            // The first metric in column order is the most important one.
             let first = Figure::ALL.iter().find_map(|f| Some((f, sample.figures.get(f)?)));
             let shown = first.map(|(f, value)| format!("{value:.*} {}", f.digits(), f.title()));
             shown.unwrap_or_default()

@@ -1,4 +1,5 @@
-//! `make chaos`: clusters of real nodes under load and faults; a table and `chaos-report.json`.
+//! `make chaos`: runs clusters of real nodes under load and injected faults, prints a table and
+//! writes `chaos-report.json`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -12,11 +13,11 @@ use convoy_tests::network;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
-/// Runs clusters of real nodes under load and faults, and checks that they keep their promises.
+/// Runs clusters of real nodes under load and injected faults, and checks that all invariants hold.
 #[derive(Debug, Parser)]
 #[command(name = "chaos", max_term_width = 100, after_help = EXAMPLES)]
 struct Arguments {
-    /// Repeat a run: waits, sizes and recipients come from it.
+    /// Seed for delays, message sizes and recipients; use it to reproduce a run.
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
 
@@ -24,8 +25,8 @@ struct Arguments {
     #[arg(long, value_name = "TEXT")]
     only: Vec<String>,
 
-    /// Begin no further scenario after so many minutes, and until then go on over again, each
-    /// time with another seed. Without it each scenario runs once.
+    /// Repeat the scenarios with new seeds, and start no further scenario after this many minutes.
+    /// By default each scenario runs once.
     #[arg(long, value_name = "MINUTES")]
     minutes: Option<u64>,
 
@@ -44,9 +45,9 @@ const EXAMPLES: &str = "Examples:
   chaos --only storage-blob --only snapshot-sender
   chaos --minutes 60
 
-Exit status: 0 when every law was kept, 1 when one was broken or a run failed.";
+Exit status: 0 if all invariants held, 1 if one was violated or a run failed.";
 
-/// A scenario of steps under load, or a cell of the storage matrix.
+/// A scenario of fault steps under load, or a cell of the storage fault matrix.
 enum Run {
     Steps(&'static Scenario),
     Storage(Cell),
@@ -95,7 +96,7 @@ async fn main() -> ExitCode {
         done = all(&arguments) => done,
         why = interrupted() => why.and_then(|name| anyhow::bail!("interrupted by {name}")),
     };
-    // Whatever a run did not get to remove.
+    // Remove any network namespaces that a run left behind.
     network::sweep();
     match done {
         Ok(true) => ExitCode::SUCCESS,
@@ -123,7 +124,7 @@ async fn all(arguments: &Arguments) -> Result<bool> {
         arguments.only.is_empty() || only.any(|part| scenario.name().contains(part.as_str()))
     };
     let chosen: Vec<Run> = Run::all().filter(wanted).collect();
-    ensure!(!chosen.is_empty(), "no scenario has such a name; --list shows them");
+    ensure!(!chosen.is_empty(), "no scenario has that name; --list shows the names");
     let end = arguments.minutes.map(|minutes| Instant::now() + Duration::from_secs(minutes * 60));
     let mut report = Report { seed, ..Report::default() };
     for round in 0.. {
@@ -144,7 +145,7 @@ async fn all(arguments: &Arguments) -> Result<bool> {
     finish(arguments, &report)
 }
 
-/// Of the last minute; times that were measured on a busy machine say little.
+/// The one-minute load average. Timings measured on a busy machine are unreliable.
 fn load_average() -> f64 {
     let text = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     text.split(' ').next().and_then(|first| first.parse().ok()).unwrap_or(0.0)

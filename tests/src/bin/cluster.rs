@@ -1,5 +1,5 @@
-//! `make cluster`: three nodes on loopback, mail through all of them, one killed in the middle, and
-//! the proof that nothing was lost.
+//! `make cluster`: a failover demonstration. It sends mail through three nodes on loopback, kills
+//! one midway, and verifies that nothing was lost.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -15,11 +15,12 @@ use tokio::time::sleep;
 
 const NODES: u8 = 3;
 const MESSAGES: u32 = 900;
-/// Messages a second; more than the receivers take, so that there is a queue when the node dies.
+/// Messages per second. This exceeds what the receivers accept, so that mail is queued when the
+/// node dies.
 const RATE: f64 = 60.0;
 /// Messages accepted before the kill.
 const BEFORE: u32 = 400;
-/// How long a part of the demonstration may take.
+/// The timeout for each phase of the demonstration.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 #[tokio::main]
@@ -50,7 +51,7 @@ fn target(domain: &str, encrypted: bool) -> Target {
 
 async fn demonstrate() -> Result<bool> {
     let directory = fresh_directory("convoy-cluster")?;
-    println!("Starting {NODES} nodes below {}", directory.display());
+    println!("Starting {NODES} nodes in {}", directory.display());
     let targets = vec![target("clear.example", false), target("tls.example", true)];
     let setting = Setting::new(NODES, Place::loopback(), directory, targets);
     let mut trial = Trial::start(setting).await?;
@@ -68,7 +69,7 @@ async fn run(trial: &mut Trial) -> Result<bool> {
     load.connections = 12;
     load.bounces = 0.05;
     load.retries = 20;
-    println!("\nSending {MESSAGES} messages through all nodes, {RATE} a second");
+    println!("\nSending {MESSAGES} messages through all nodes, {RATE} per second");
     let source = trial.send(load);
     wait_accepted(&source, BEFORE).await?;
 
@@ -78,16 +79,16 @@ async fn run(trial: &mut Trial) -> Result<bool> {
     let killed = trial.kill(victim).await?;
     let takeover = trial.takeover(&source.sent(), victim, killed).await?;
     let takeover = takeover.context("the killed node had nothing to send")?;
-    println!("After {} ms the others send the mail that it was sending", takeover.as_millis());
+    println!("After {} ms the other nodes have taken over its deliveries", takeover.as_millis());
     show(&trial.cluster.status().await?);
 
     trial.cluster.restart(victim).await?;
     trial.cluster.wait_healthy().await?;
     println!("\nThe killed node is back; waiting until everything is delivered");
-    let sent = tokio::time::timeout(PATIENCE, source.finish()).await.context("sending hangs")?;
+    let sent = tokio::time::timeout(PATIENCE, source.finish()).await.context("sending timed out")?;
     let missing = trial.settle(&sent, PATIENCE).await;
     if !missing.is_empty() {
-        println!("{} recipients are not dealt with after {PATIENCE:?}", missing.len());
+        println!("{} recipients have no final result after {PATIENCE:?}", missing.len());
     }
     let judgement = judge(&trial.history(sent).await?, Tolerance::default());
     Ok(tell(&judgement, takeover))
@@ -103,7 +104,7 @@ async fn wait_accepted(source: &Source, count: u32) -> Result<()> {
     waited.with_context(|| format!("only {} messages were accepted", source.accepted()))
 }
 
-/// The node that leads most partitions.
+/// The node that leads the most partitions.
 async fn victim(trial: &Trial) -> Result<u8> {
     let status = trial.cluster.status().await?;
     let leads = |node: &u8| {
@@ -111,7 +112,7 @@ async fn victim(trial: &Trial) -> Result<u8> {
         led.iter().filter(|group| group.starts_with('p')).count()
     };
     let victim = trial.cluster.all_running().into_iter().max_by_key(leads);
-    let victim = victim.context("no node runs")?;
+    let victim = victim.context("no node is running")?;
     ensure!(leads(&victim) > 0, "no node leads a partition");
     Ok(victim)
 }

@@ -1,5 +1,5 @@
-//! `make demo`: mail through a node, to a server that encrypts, to one that does not, and to one
-//! whose handshake fails; then the accounting rows that tell which was which.
+//! `make demo`: sends mail through a node to a server with STARTTLS, one without, and one whose TLS
+//! handshake fails, then shows the accounting rows that record each outcome.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use convoy_tests::client::Client;
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 
-/// Messages to each receiving server over each way in.
+/// Messages to each receiving server per submission method.
 const PER_WAY: usize = 2;
 
 const DOMAINS: [&str; 3] = ["encrypts.example", "plain.example", "broken.example"];
@@ -54,7 +54,7 @@ async fn demonstrate() -> Result<()> {
     let node = Node::start(&directory, &config(&directory, &receivers)).await?;
     let (clear, implicit) = (node.listeners[0], node.listeners[1]);
     println!("\nNode: mtad --config {}", directory.join("config").display());
-    println!("  {clear}  SMTP with STARTTLS\n  {implicit}  SMTP with TLS at once\n");
+    println!("  {clear}  SMTP with STARTTLS\n  {implicit}  SMTP with implicit TLS\n");
 
     let accepted = send_all(clear, implicit, &authority.pem()).await?;
     let result = check(&receivers, accepted, &directory).await;
@@ -71,11 +71,11 @@ async fn demonstrate() -> Result<()> {
     Ok(())
 }
 
-/// A directory of our own, emptied of an earlier demonstration.
+/// Creates the demo directory, removing the files of any earlier run.
 fn fresh_directory() -> Result<PathBuf> {
     let directory = std::env::temp_dir().join("convoy-demo");
     if directory.exists() {
-        std::fs::remove_dir_all(&directory).context("cannot remove the earlier demonstration")?;
+        std::fs::remove_dir_all(&directory).context("cannot remove the files of the previous demo")?;
     }
     std::fs::create_dir_all(&directory)?;
     Ok(directory)
@@ -110,7 +110,8 @@ fn config(directory: &Path, receivers: &Receivers) -> String {
     )
 }
 
-/// Sends to every domain over both ways in; gives the number of messages answered `250`.
+/// Sends to every domain over STARTTLS and over implicit TLS. Returns the number of accepted
+/// messages.
 async fn send_all(clear: SocketAddr, implicit: SocketAddr, authority: &str) -> Result<usize> {
     let tls = client_config(authority)?;
     let mut session = Client::connect(clear).await?;
@@ -122,7 +123,7 @@ async fn send_all(clear: SocketAddr, implicit: SocketAddr, authority: &str) -> R
 
     let mut session = Client::connect_tls(implicit, "localhost", tls).await?;
     session.ehlo().await?;
-    accepted += send(&mut session, "TLS at once").await?;
+    accepted += send(&mut session, "implicit TLS").await?;
     Ok(accepted)
 }
 
@@ -146,8 +147,8 @@ async fn send(session: &mut Client, way: &str) -> Result<usize> {
     Ok(accepted)
 }
 
-/// Checks what the servers received and what the accounting file says; prints the rows. Gives the
-/// number of encrypted deliveries and the file.
+/// Checks the received messages and the accounting file, and prints its rows. Returns the number of
+/// encrypted deliveries and the file's path.
 async fn check(
     receivers: &Receivers,
     accepted: usize,
@@ -166,9 +167,9 @@ async fn check(
         ensure!(messages.len() == each, "{name} received {} of {each}", messages.len());
         ensure!(messages.iter().all(|m| m.encrypted == encrypted), "{name}: wrong encryption");
         let intact = |data: &[u8]| String::from_utf8_lossy(data).contains("\r\n.dots stay\r\n");
-        ensure!(messages.iter().all(|m| intact(&m.data)), "{name}: a message was changed");
+        ensure!(messages.iter().all(|m| intact(&m.data)), "{name}: a message was modified");
     }
-    ensure!(receivers.broken.handshakes_failed() > 0, "no handshake was tried");
+    ensure!(receivers.broken.handshakes_failed() > 0, "no TLS handshake was attempted");
 
     let rows = eventually("the accounting rows", async || {
         let (path, text) = accounting_file(directory)?;
@@ -178,7 +179,7 @@ async fn check(
     let (path, text) = rows;
     println!("\n{}:\n{text}", path.display());
     let encrypted = check_rows(&text, accepted)?;
-    ensure!(encrypted == each, "{encrypted} rows tell of encryption, not {each}");
+    ensure!(encrypted == each, "{encrypted} rows record an encrypted delivery, expected {each}");
     Ok((encrypted, path))
 }
 
@@ -194,7 +195,8 @@ fn accounting_file(directory: &Path) -> Option<(PathBuf, String)> {
     Some((path, text))
 }
 
-/// Every row tells of a delivery, and of TLS exactly when the server encrypts.
+/// Checks that every row records a delivery, with TLS details exactly for the server that supports
+/// TLS.
 fn check_rows(text: &str, accepted: usize) -> Result<usize> {
     let mut reader = csv::Reader::from_reader(text.as_bytes());
     let headers = reader.headers()?.clone();
@@ -211,7 +213,7 @@ fn check_rows(text: &str, accepted: usize) -> Result<usize> {
         let expected = row[rcpt].ends_with("@encrypts.example");
         let tells = row[protocol].starts_with("TLSv1.") && !row[cipher].is_empty();
         ensure!(tells == expected, "the TLS columns are wrong: {row:?}");
-        ensure!(tells || (row[protocol].is_empty() && row[cipher].is_empty()), "half: {row:?}");
+        ensure!(tells || (row[protocol].is_empty() && row[cipher].is_empty()), "the TLS columns are only partly filled: {row:?}");
         rows += 1;
         encrypted += usize::from(tells);
     }

@@ -1,4 +1,5 @@
-//! Does the steps of a scenario while mail flows, and judges what was seen.
+//! The chaos engine: executes a scenario's steps under load, then checks the invariants on the
+//! recorded history.
 
 mod disks;
 mod idle;
@@ -24,44 +25,44 @@ use crate::receiver::Manner;
 use crate::shim::{self, Control, Shim};
 use crate::test_run::{Setting, Target, Trial};
 
-/// At most so many messages in one scenario.
+/// The maximum number of messages in one scenario.
 const MESSAGES: u32 = 20_000;
-/// As many as lose one and go on.
+/// The smallest cluster that survives the loss of one node.
 const NODES: u8 = 3;
-/// Connections to the limited domain, all nodes together.
+/// The cluster-wide connection limit for `limited.example`.
 const CONNECTIONS: u32 = 5;
-/// Recipients a minute of the domain with a rate, all nodes together.
+/// The cluster-wide limit of recipients per minute for `rate.example`.
 const PER_MINUTE: u32 = 900;
-/// A scenario that takes longer has failed.
+/// A scenario fails if it takes longer than this.
 const MOST: Duration = Duration::from_secs(600);
-/// How long it may take until all that was accepted is dealt with.
+/// How long to wait for all accepted mail to reach a final result.
 const SETTLE: Duration = Duration::from_secs(180);
 const DISK_MIB: u32 = 192;
 
-/// Of one run of the program.
+/// The options of a chaos run.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// For waits, sizes and recipients.
+    /// The seed for delays, message sizes and recipients.
     pub seed: u64,
-    /// Messages a second.
+    /// Messages per second.
     pub rate: f64,
-    /// How long the idle cluster is watched before the load.
+    /// How long the idle cluster is measured before the load starts.
     pub idle: Duration,
 }
 
 impl Options {
-    /// As `make chaos` does it.
+    /// The options that `make chaos` uses.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self { seed, rate: 20.0, idle: Duration::from_secs(5) }
     }
 }
 
-/// Runs a scenario; gives what came out, or why it cannot run here.
+/// Runs a scenario and returns its outcome.
 ///
 /// # Errors
 ///
-/// The reason for which it cannot run here.
+/// Returns the reason if the scenario cannot run on this machine.
 pub async fn run(scenario: &Scenario, options: Options) -> Result<Outcome, String> {
     let started = Instant::now();
     let setting = setting(scenario).map_err(|error| format!("{error:#}"))?;
@@ -70,7 +71,7 @@ pub async fn run(scenario: &Scenario, options: Options) -> Result<Outcome, Strin
     outcome.judgement = match tried {
         Ok(Ok(judgement)) => Ok(judgement),
         Ok(Err(error)) => Err(format!("{error:#}")),
-        Err(_) => Err(format!("did not end within {MOST:?}")),
+        Err(_) => Err(format!("timed out after {MOST:?}")),
     };
     outcome.took = started.elapsed();
     Ok(outcome)
@@ -111,7 +112,7 @@ fn targets() -> Vec<Target> {
     };
     let moody = Manner { defer_recipients: 0.05, defer_messages: 0.05, ..manner(5, 20) };
     vec![
-        // Slow, so that each node always has something between final dot and reply.
+        // Slow, so that every node always has a message between the final dot and the reply.
         target("slow.example", String::new(), false, manner(300, 600)),
         target("limited.example", format!(" max-smtp-out {CONNECTIONS}"), false, manner(150, 350)),
         target("tls.example", String::new(), true, moody),
@@ -150,7 +151,7 @@ async fn attempt(
     let tried = attempt_on(&mut trial, scenario, options, outcome).await;
     if tried.as_ref().is_ok_and(|judgement| judgement.violations.is_empty()) {
         drop(trial);
-        // What went well needs no inspection, and the room is needed.
+        // A successful run needs no inspection, so reclaim its disk space.
         let _ = std::fs::remove_dir_all(&directory);
         return tried;
     }
@@ -189,11 +190,11 @@ struct Engine<'a> {
     source: &'a Source,
     outcome: &'a mut Outcome,
     rng: StdRng,
-    /// Nodes that the last step with a choice chose.
+    /// The nodes selected by the most recent step that selected any.
     last: Vec<u8>,
-    /// When the fault that goes on began.
+    /// When the current fault began.
     since: At,
-    /// Laws that steps check themselves.
+    /// Violations that the steps themselves detected.
     found: Vec<Violation>,
     pushes: u32,
 }
@@ -229,9 +230,9 @@ impl Engine<'_> {
             Step::Replace(who) => self.replace(who).await,
             Step::Join => {
                 let running = self.trial.cluster.all_running().into_iter();
-                // Not by way of the node that suffers.
+                // Join through a node that is not affected by the current fault.
                 let door = running.filter(|node| !self.last.contains(node)).min();
-                self.trial.cluster.join_at(door.context("no node runs")?).await.map(drop)
+                self.trial.cluster.join_at(door.context("no node is running")?).await.map(drop)
             }
             Step::Remove(who) => self.remove(who).await,
             Step::Push => self.push().await,
@@ -249,7 +250,7 @@ impl Engine<'_> {
     }
 
     fn chosen(&self) -> Result<u8> {
-        self.last.first().copied().context("no step has chosen a node")
+        self.last.first().copied().context("no earlier step has selected a node")
     }
 
     async fn choose(&mut self, who: Who) -> Result<u8> {
@@ -257,7 +258,7 @@ impl Engine<'_> {
         let node = match who {
             Who::Collector => cluster.wait_leader("accounting").await?,
             Who::Meta => cluster.wait_leader("meta").await?,
-            // Shares of a limit are granted by the leader of a partition; that of the first one
+            // Partition leaders grant the shares of limits, and the leader of the first partition
             // grants as many as any other.
             Who::Granting => cluster.wait_leader("p0").await?,
             Who::Leader | Who::Follower => {
@@ -271,14 +272,14 @@ impl Engine<'_> {
                     Who::Follower => running.min_by_key(leads),
                     _ => running.max_by_key(leads),
                 };
-                found.context("no node runs")?
+                found.context("no node is running")?
             }
         };
         self.last = vec![node];
         Ok(node)
     }
 
-    /// The node that an earlier step chose, or else a new one.
+    /// The node that an earlier step selected, or else a newly selected one.
     async fn choose_again(&mut self, who: Who) -> Result<u8> {
         match self.last.first() {
             Some(node) => Ok(*node),
@@ -322,12 +323,13 @@ impl Engine<'_> {
     async fn fail_sync(&mut self, node: u8) -> Result<At> {
         let from = self.trial.now();
         let control = Control::of(&self.trial.cluster.member(node).directory)?;
-        // All of them until it ends: a single one may meet an accounting file, which can wait.
+        // Fail every fsync until the node exits. A single failure might hit an accounting file,
+        // which is not fatal.
         control.fail(u64::MAX)?;
         let status = self.trial.cluster.wait_ended(node).await?;
         control.fail(0)?;
         self.trial.note("sync error", Some(node), from);
-        ensure!(!status.success(), "a node whose sync fails ends with success");
+        ensure!(!status.success(), "the node exited with status 0 although its fsync failed");
         Ok(from)
     }
 
@@ -385,7 +387,7 @@ impl Engine<'_> {
             _ => others.iter().try_for_each(|other| network.cut(node, *other))?,
         }
         self.since = self.trial.now();
-        // Who leads what may change with every cut, so outcomes of any node may stay unrecorded.
+        // Any partition can change leadership, so results may go unrecorded on any node.
         self.trial.begin("cut", None, false);
         self.last = if matches!(step, Step::Isolate(_)) { vec![node] } else { Vec::new() };
         Ok(())
@@ -399,7 +401,7 @@ impl Engine<'_> {
         self.trial.cluster.place.network()?.heal()
     }
 
-    /// Drains a node and waits until it leads nothing.
+    /// Drains a node and waits until it leads no group.
     async fn drain(&mut self, who: Who) -> Result<()> {
         let node = self.choose(who).await?;
         let (id, from) = (self.id(node), self.trial.now());
@@ -410,7 +412,7 @@ impl Engine<'_> {
             }
             anyhow::Ok(())
         };
-        timeout(SETTLE, leads_nothing).await.context("it goes on leading")??;
+        timeout(SETTLE, leads_nothing).await.context("the drained node still leads a group")??;
         self.outcome.drains.push(self.trial.now() - from);
         self.found.extend(refusals(&self.source.sent(), node, from));
         Ok(())
@@ -428,9 +430,9 @@ impl Engine<'_> {
         let node = self.chosen()?;
         let id = self.id(node);
         self.trial.cluster.ask(&["cluster", "remove", &id]).await?;
-        // The node itself does not hear any more that it has gone.
+        // The removed node is never notified of its removal, so query another node.
         let running = self.trial.cluster.all_running().into_iter();
-        let other = running.filter(|other| *other != node).min().context("no other node runs")?;
+        let other = running.filter(|other| *other != node).min().context("no other node is running")?;
         let gone = async {
             loop {
                 let status = self.trial.cluster.status_of(other).await?;
@@ -440,7 +442,7 @@ impl Engine<'_> {
                 sleep(Duration::from_millis(200)).await;
             }
         };
-        timeout(SETTLE, gone).await.context("it stays a member")??;
+        timeout(SETTLE, gone).await.context("the removed node is still a member")??;
         self.trial.cluster.retire(node).await
     }
 
@@ -449,17 +451,17 @@ impl Engine<'_> {
         let number = self.pushes;
         let shared = self.trial.cluster.shared();
         let text = format!("{shared}<domain push{number}.example>\n max-smtp-out 7\n</domain>\n");
-        let node = self.trial.cluster.all().first().copied().context("no node")?;
-        // Beside the node's directory, whose disk may be full.
+        let node = self.trial.cluster.all().first().copied().context("the cluster has no nodes")?;
+        // Write next to the node's directory, because the node's own disk may be full.
         let path = self.trial.cluster.member(node).directory.with_file_name("pushed");
         std::fs::write(&path, text)?;
         let path = path.display().to_string();
-        // Who cannot be reached gets it later.
+        // Unreachable nodes receive the configuration later.
         self.trial.cluster.ask(&["config", "push", "--skip-unreachable", &path]).await.map(drop)
     }
 }
 
-/// What a node that is drained answered besides `250` and `421`.
+/// Reports a violation if a draining node replied with anything other than `250` or `421`.
 fn refusals(sent: &[Sent], node: u8, from: At) -> Option<Violation> {
     let refused = |sent: &&Sent| {
         sent.attempts.iter().any(|attempt| {
@@ -471,5 +473,5 @@ fn refusals(sent: &[Sent], node: u8, from: At) -> Option<Violation> {
         })
     };
     let recipients: Vec<_> = sent.iter().filter(refused).flat_map(Sent::recipients).collect();
-    Violation::about(Law::Drain, "refused by the node that was drained", &recipients)
+    Violation::about(Law::Drain, "rejected by the draining node", &recipients)
 }

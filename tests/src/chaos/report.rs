@@ -1,4 +1,4 @@
-//! What came out of the runs: a table for people, JSON for programs.
+//! The chaos report: the outcomes of all runs, as a text table and as JSON.
 
 use std::time::Duration;
 
@@ -8,31 +8,32 @@ use super::stats::{Figure, figures as all_figures};
 use crate::history::Rule;
 use crate::invariants::Judgement;
 
-/// What a cluster costs when it has nothing to do, the most of its nodes.
+/// The resource usage of an idle cluster: the maximum over its nodes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Idle {
-    /// Of one core, in percent.
+    /// CPU use as a percentage of one core.
     pub cpu_percent: f64,
     /// Resident memory in MiB.
     pub rss_mib: f64,
 }
 
-/// What came out of one scenario.
+/// The outcome of one scenario.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// Its name.
+    /// The name of the scenario.
     pub name: String,
-    /// What the laws say; or why the run itself failed.
+    /// The result of the invariant check, or the error that made the run itself fail.
     pub judgement: Result<Judgement, String>,
-    /// From each kill until the dead node's mail went on.
+    /// For each kill, the time until the killed node's mail was delivered again.
     pub takeovers: Vec<Duration>,
     /// How long each drain took.
     pub drains: Vec<Duration>,
-    /// From the start of a damaged or interrupted node until the cluster was fully redundant.
+    /// The time from restarting a damaged or interrupted node until the cluster was fully
+    /// redundant.
     pub recovery: Option<Duration>,
-    /// Before the load.
+    /// The resource usage before the load started.
     pub idle: Idle,
-    /// How long it all took.
+    /// The duration of the whole scenario.
     pub took: Duration,
 }
 
@@ -50,28 +51,28 @@ impl Outcome {
         }
     }
 
-    /// Did the run go through, and were no laws broken?
+    /// Whether the run completed without violating an invariant.
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.judgement.as_ref().is_ok_and(|judgement| judgement.violations.is_empty())
     }
 }
 
-/// All outcomes of a run of the program.
+/// The outcomes of one invocation of the chaos program.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// The seed.
+    /// The random seed.
     pub seed: u64,
-    /// One for each scenario that ran.
+    /// One outcome for each scenario that ran.
     pub outcomes: Vec<Outcome>,
-    /// Scenarios that could not run here, and why.
+    /// The scenarios that could not run on this machine, with the reason.
     pub skipped: Vec<(&'static str, String)>,
-    /// How many processes wanted to run at a time, over the last minute of the run.
+    /// The machine's one-minute load average at the end of the run.
     pub load_average: f64,
 }
 
 impl Report {
-    /// Did everything go well?
+    /// Whether every scenario passed.
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.outcomes.iter().all(Outcome::is_good)
@@ -84,7 +85,7 @@ impl Report {
         all
     }
 
-    /// What is to be reached, and whether it was.
+    /// The targets, and whether they were met.
     #[must_use]
     pub fn figures(&self) -> Vec<Figure> {
         let takeovers = self.sorted(|outcome| &outcome.takeovers);
@@ -92,7 +93,7 @@ impl Report {
         all_figures(&self.outcomes, &takeovers, &drains, self.idle())
     }
 
-    /// The whole as JSON.
+    /// The whole report as JSON.
     #[must_use]
     pub fn json(&self) -> Value {
         let takeovers = self.sorted(|outcome| &outcome.takeovers);
@@ -112,7 +113,7 @@ impl Report {
         })
     }
 
-    /// A table for people.
+    /// The whole report as a text table.
     #[must_use]
     pub fn table(&self) -> String {
         let mut text = format!(
@@ -148,7 +149,7 @@ impl Report {
         text
     }
 
-    /// The most of any node in any scenario.
+    /// The highest idle usage of any node in any scenario.
     fn idle(&self) -> Idle {
         let most = |of: fn(&Idle) -> f64| {
             self.outcomes.iter().map(|outcome| of(&outcome.idle)).fold(0.0, f64::max)
@@ -245,7 +246,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The value below which this part of the sorted values lies; zero without values.
+/// The quantile `part` (0 to 1) of sorted values, by nearest rank; zero if there are none.
 pub(super) fn quantile(sorted: &[Duration], part: f64) -> Duration {
     let rank = (sorted.len() as f64 * part).ceil() as usize;
     sorted.get(rank.saturating_sub(1)).copied().unwrap_or_default()
@@ -268,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_are_values_that_occurred() {
+    fn quantiles_use_the_nearest_rank() {
         let sorted: Vec<_> = (1..=100).map(Duration::from_millis).collect();
         for (part, expected) in [(0.5, 50), (0.99, 99), (1.0, 100)] {
             assert_eq!(quantile(&sorted, part), Duration::from_millis(expected));

@@ -1,4 +1,4 @@
-//! The scenarios of `make chaos`: a table.
+//! The table of scenarios that `make chaos` runs.
 
 use super::{Needs, Scenario, Step, Who};
 
@@ -10,16 +10,16 @@ use Step::{
 
 /// All scenarios, in the order in which they run.
 pub const SCENARIOS: &[Scenario] = &[
-    Scenario::new("calm", "load without a fault: nothing comes twice", &[Wait(10_000)]),
+    Scenario::new("calm", "load without faults: nothing may be delivered twice", &[Wait(10_000)]),
     Scenario::new(
         "kill-leader",
-        "kill -9 of the node that leads most, again and again",
+        "repeated kill -9 of the node that leads the most partitions",
         &[Wait(3_000), Kill(Who::Leader), Wait(1_500), Restart, Healthy],
     )
     .times(8),
     Scenario::new(
         "kill-busiest",
-        "kill -9 of a node that leads every partition and uses all of every limit",
+        "kill -9 of a node that leads every partition and uses the whole of every limit",
         &[
             Wait(1_000),
             Gather(Who::Leader),
@@ -33,7 +33,7 @@ pub const SCENARIOS: &[Scenario] = &[
     .times(2),
     Scenario::new(
         "kill-follower",
-        "kill -9 of the node that leads least",
+        "kill -9 of the node that leads the fewest partitions",
         &[Wait(2_000), Kill(Who::Follower), Wait(3_000), Restart, Healthy],
     )
     .times(2),
@@ -63,21 +63,21 @@ pub const SCENARIOS: &[Scenario] = &[
     .times(2),
     Scenario::new(
         "minority",
-        "a leader cut off from the others",
+        "a leader is partitioned from the other nodes",
         &[Wait(3_000), Isolate(Who::Leader), Wait(8_000), Heal, Healthy],
     )
     .needs(Needs::Namespaces)
     .times(2),
     Scenario::new(
         "bridge",
-        "two nodes that see each other only through the third",
+        "a partial partition: two nodes reach the third but not each other",
         &[Wait(3_000), Bridge(Who::Leader), Wait(8_000), Heal, Healthy],
     )
     .needs(Needs::Namespaces)
     .times(2),
     Scenario::new(
         "one-way",
-        "a leader that hears the others and is not heard",
+        "a one-way partition: a leader receives packets but its own are dropped",
         &[Wait(3_000), Mute(Who::Leader), Wait(8_000), Heal, Healthy],
     )
     .needs(Needs::Namespaces)
@@ -98,7 +98,7 @@ pub const SCENARIOS: &[Scenario] = &[
     .needs(Needs::Proxies),
     Scenario::new(
         "drain",
-        "drain under load, and back; then an orderly stop",
+        "drain and undrain under load, then a graceful stop",
         &[
             Wait(3_000),
             Drain(Who::Leader),
@@ -113,12 +113,12 @@ pub const SCENARIOS: &[Scenario] = &[
     ),
     Scenario::new(
         "replace",
-        "a node with its disk is gone, a new one takes its place",
+        "a node and its disk are lost, and a new node replaces it",
         &[Wait(3_000), Replace(Who::Leader), Healthy, Wait(2_000)],
     ),
     Scenario::new(
         "grow-and-shrink",
-        "a fourth node joins, another one leaves, with a kill and a push between",
+        "a fourth node joins and another leaves, with a kill and a config push in between",
         &[
             Wait(2_000),
             Join,
@@ -139,13 +139,13 @@ pub const SCENARIOS: &[Scenario] = &[
     ),
     Scenario::new(
         "change-parted",
-        "the same while a leader is cut off",
+        "a node joins and a configuration is pushed while a leader is partitioned",
         &[Wait(2_000), Isolate(Who::Leader), Wait(2_000), Push, Join, Wait(1_000), Heal, Healthy],
     )
     .needs(Needs::Namespaces),
     Scenario::new(
         "change-slow-disk",
-        "the same while a leader's disk is slow",
+        "a node joins and a configuration is pushed while a leader's disk is slow",
         &[
             Wait(2_000),
             SlowDisk(Who::Leader, 150),
@@ -159,13 +159,13 @@ pub const SCENARIOS: &[Scenario] = &[
     .needs(Needs::Shim),
     Scenario::new(
         "change-sync-error",
-        "the same after a sync of a leader failed and its node has ended",
+        "a node joins and a configuration is pushed after a leader exited on an fsync error",
         &[Wait(2_000), FailSync(Who::Leader), Push, Join, Restart, Healthy],
     )
     .needs(Needs::Shim),
     Scenario::new(
         "change-disk-full",
-        "the same while a leader's disk is full",
+        "a node joins and a configuration is pushed while a leader's disk is full",
         &[Wait(2_000), Fill(Who::Leader), Wait(1_000), Push, Join, Free, Healthy],
     )
     .needs(Needs::SmallDisks),
@@ -177,7 +177,7 @@ pub const SCENARIOS: &[Scenario] = &[
     .needs(Needs::Shim),
     Scenario::new(
         "change-clock",
-        "a node joins and a configuration is pushed while a leader's clock is off",
+        "a node joins and a configuration is pushed while a leader's clock is skewed",
         &[
             Wait(2_000),
             Clock(Who::Leader, 60_000),
@@ -203,27 +203,27 @@ pub const SCENARIOS: &[Scenario] = &[
     ),
     Scenario::new(
         "disk-full",
-        "a leader's disk is full, then has room again",
+        "a leader's disk fills up, then space is freed",
         &[Wait(3_000), Fill(Who::Leader), Wait(8_000), Free, Healthy],
     )
     .needs(Needs::SmallDisks),
     Scenario::new(
         "sync-error",
-        "a sync of a leader fails: the node ends, and the others take over",
+        "a leader's fsync fails: the node exits and the others take over",
         &[Wait(3_000), FailSync(Who::Leader), Wait(2_000), Restart, Healthy],
     )
     .needs(Needs::Shim)
     .times(2),
     Scenario::new(
         "power-cut",
-        "all nodes lose what they had not synced",
+        "all nodes lose their unsynced data",
         &[Wait(4_000), PowerCut, Restart, Healthy],
     )
     .needs(Needs::Shim)
     .times(2),
     Scenario::new(
         "slow-disk",
-        "a leader's disk takes 150 ms longer for every sync",
+        "every fsync of a leader takes 150 ms longer",
         &[Wait(2_000), SlowDisk(Who::Leader, 150), Wait(8_000), SlowDisk(Who::Leader, 0), Healthy],
     )
     .needs(Needs::Shim),
@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_differ_and_what_is_broken_is_mended() {
+    fn scenario_names_are_unique_and_every_fault_is_undone() {
         let mut names: Vec<_> = SCENARIOS.iter().map(|scenario| scenario.name).collect();
         names.sort_unstable();
         names.dedup();

@@ -1,4 +1,4 @@
-//! The figures that a cluster is to reach, and whether it did.
+//! The targets that a cluster must meet in chaos runs, and whether it met them.
 
 use std::time::Duration;
 
@@ -8,38 +8,39 @@ use super::report::{Idle, Outcome, quantile};
 use super::storage::Cell;
 use crate::invariants::{Figures, Judgement, Law};
 
-/// From the kill of a leader until its mail is being sent again.
+/// The target for the median time from killing a leader until its mail is delivered again.
 const TAKEOVER_P50: Duration = Duration::from_millis(1500);
 const TAKEOVER_P99: Duration = Duration::from_secs(3);
-/// A drain, when no transaction takes longer.
+/// The target for the duration of a drain, provided that no single transaction takes longer.
 const DRAIN: Duration = Duration::from_secs(5);
-/// From the start of a node with a damaged store until any node can be lost again.
+/// The target for the time from starting a node with a damaged store until the cluster is fully
+/// redundant again.
 const RECOVERY: Duration = Duration::from_secs(60);
 const IDLE_CPU_PERCENT: f64 = 3.0;
 const IDLE_RSS_MIB: f64 = 150.0;
 
-/// One figure.
+/// A measured value and its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Figure {
-    /// What was measured.
+    /// The name of the measured quantity.
     pub name: &'static str,
-    /// What it should be.
+    /// The target, formatted for display.
     pub target: String,
-    /// What it was.
+    /// The measured value, formatted for display.
     pub measured: String,
-    /// Was it reached? None when no run measured it.
+    /// Whether the target was met; `None` if no run measured it.
     pub met: Option<bool>,
 }
 
 impl Figure {
-    /// For programs.
+    /// The entry for the JSON report.
     #[must_use]
     pub fn json(&self) -> Value {
         let Self { name, target, measured, met } = self;
         json!({"name": name, "target": target, "measured": measured, "met": met})
     }
 
-    /// A line for people.
+    /// The line for the text report.
     #[must_use]
     pub fn line(&self) -> String {
         let Self { name, target, measured, met } = self;
@@ -79,7 +80,7 @@ fn share(name: &'static str, unit: &str, value: f64, most: f64) -> Figure {
     }
 }
 
-/// All figures of some runs; `takeovers` and `drains` are sorted.
+/// Evaluates all targets over these runs. `takeovers` and `drains` must be sorted.
 pub(super) fn figures(
     outcomes: &[Outcome],
     takeovers: &[Duration],
@@ -130,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_figure_is_met_missed_or_not_measured() {
+    fn a_target_is_met_missed_or_not_measured() {
         let times = [1400, 1600].map(Duration::from_millis);
         let met = |sorted: &[Duration], part| time("t", sorted, part, TAKEOVER_P50).met;
         assert_eq!(

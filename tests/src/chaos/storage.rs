@@ -1,6 +1,6 @@
-//! The storage matrix: damaged files, and snapshots that are interrupted.
+//! The storage fault matrix: damaged files and interrupted snapshots.
 //!
-//! Every cell fills a paused queue, injects one fault, and then delivers the queue.
+//! Each cell of the matrix fills a paused queue, injects one fault, and then delivers the queue.
 
 mod files;
 mod replicated;
@@ -19,23 +19,24 @@ use self::stage::Stage;
 use super::Outcome;
 use crate::invariants::Judgement;
 
-/// Messages in a cell that damages a file. Half of them are delivered before the damage.
+/// The number of messages in a cell that damages a file. Half of them are delivered before the
+/// damage.
 const MESSAGES: u32 = 400;
-/// Queued messages of [`Cell::Backlog`].
+/// The number of queued messages in [`Cell::Backlog`].
 const BACKLOG: u32 = 100_000;
-/// A cell that takes longer has failed. Every wait within a cell has a shorter limit.
+/// A cell fails if it takes longer than this. Every wait within a cell has a shorter timeout.
 const TIME_LIMIT: Duration = Duration::from_secs(3600);
 
-/// One run of the matrix.
+/// One test case of the matrix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cell {
     /// A file of a single node is damaged.
     Single(File, Fault),
-    /// A file of one node of three is damaged.
+    /// A file is damaged on one of three nodes.
     Replicated(File, Fault),
-    /// A node ends while a snapshot is sent or installed.
+    /// A node is stopped or killed while a snapshot is sent or installed.
     Snapshot(Interruption),
-    /// One node of three must be refilled with 100,000 queued messages.
+    /// One of three nodes must be rebuilt from its peers, with 100,000 queued messages.
     Backlog,
 }
 
@@ -48,7 +49,7 @@ impl Cell {
         damage.chain(Interruption::all().map(Self::Snapshot)).chain([Self::Backlog]).collect()
     }
 
-    /// Its name on the command line and in the report.
+    /// The cell's name on the command line and in the report.
     #[must_use]
     pub fn name(self) -> String {
         match self {
@@ -61,7 +62,7 @@ impl Cell {
         }
     }
 
-    /// One line that says what it does.
+    /// A one-line description.
     #[must_use]
     pub fn about(self) -> String {
         match self {
@@ -97,7 +98,7 @@ impl Cell {
         let judged = timeout(TIME_LIMIT, self.inject(&mut stage)).await;
         *recovery = stage.recovery;
         drop(stage);
-        let judgement = judged.context("the cell did not end").flatten().with_context(see)?;
+        let judgement = judged.context("the cell timed out").flatten().with_context(see)?;
         if judgement.violations.is_empty() {
             std::fs::remove_dir_all(&directory)?;
         }

@@ -1,14 +1,15 @@
-//! Waiting for a cluster: health, full redundancy, leadership and the audit.
+//! Waits for cluster conditions: health, full redundancy, leadership and a clean audit.
 
 use super::*;
 use crate::node::eventually;
 
-/// A replica that lags by so many entries at most is up to date.
+/// A replica counts as up to date if it lags by at most this many entries.
 const LAG: u64 = 100;
 
 impl Cluster {
-    /// Why the cluster is not healthy; none when it is: all members that run are reached and have the
-    /// newest configuration, every group is led and has its replicas, and no replica lags.
+    /// Why the cluster is unhealthy, or `None` if it is healthy. Healthy means that all running
+    /// members are reachable and have the latest configuration, every group has a leader and all
+    /// its replicas, and no replica lags.
     pub async fn ailment(&self) -> Option<String> {
         if !self.plan.clustered {
             return None;
@@ -21,8 +22,8 @@ impl Cluster {
             self.all_running().iter().map(|n| self.member(*n).id.as_str()).collect();
         for id in &running {
             match status.members.iter().find(|member| member.id == **id) {
-                None => return Some(format!("{id} is no member")),
-                Some(member) if !member.reachable => return Some(format!("{id} is not reached")),
+                None => return Some(format!("{id} is not a member")),
+                Some(member) if !member.reachable => return Some(format!("{id} is unreachable")),
                 Some(_) => {}
             }
         }
@@ -40,7 +41,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// When it is not within two minutes; the error says what is wrong.
+    /// Fails after two minutes, with the reason why it is unhealthy.
     pub async fn wait_healthy(&self) -> Result<()> {
         let end = Instant::now() + PATIENCE;
         loop {
@@ -52,18 +53,18 @@ impl Cluster {
         }
     }
 
-    /// Waits until the cluster is healthy, every voter has applied all that its leader has, and
-    /// `cluster status` says that any node can be lost. Under load that moment is rare.
+    /// Waits until the cluster is healthy, every voter has applied everything that its leader has,
+    /// and `cluster status` reports that any node can be lost. This rarely happens under load.
     ///
     /// # Errors
     ///
-    /// When that takes more than two minutes; the error says what is missing.
+    /// Fails after two minutes, with the condition that is not met.
     pub async fn wait_redundant(&self) -> Result<()> {
         let end = Instant::now() + PATIENCE;
         loop {
             match self.check_redundant().await {
                 Ok(()) => return Ok(()),
-                Err(why) if Instant::now() > end => return Err(why.context("no full redundancy")),
+                Err(why) if Instant::now() > end => return Err(why.context("the cluster is not fully redundant")),
                 Err(_) => sleep(PAUSE).await,
             }
         }
@@ -85,7 +86,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// When it does not lead within a minute.
+    /// Fails if the node is not the leader within a minute.
     pub async fn transfer(&self, group: &str, to: u8) -> Result<()> {
         let id = &self.member(to).id;
         eventually(&format!("{id} to lead {group}"), async || {
@@ -96,26 +97,26 @@ impl Cluster {
         .await
     }
 
-    /// Waits until a group has a leader that runs, and returns it.
+    /// Waits until a running node leads the group, and returns that node.
     ///
     /// # Errors
     ///
-    /// When it has none within a minute.
+    /// Fails if there is no such leader within a minute.
     pub async fn wait_leader(&self, group: &str) -> Result<u8> {
         let runs = |node: &u8| self.all_running().contains(node);
         let leader = async || self.leader(group).await.ok().filter(runs);
         eventually(&format!("a leader of {group}"), leader).await
     }
 
-    /// Waits until `mtactl audit` adds up.
+    /// Waits until `mtactl audit` succeeds.
     ///
     /// # Errors
     ///
-    /// When it does not within a minute; the error holds its last output.
+    /// Fails after a minute, with the audit's last output.
     pub async fn wait_audited(&self) -> Result<()> {
         let adds_up = async || self.ask(&["audit"]).await.ok();
         if eventually("the audit", adds_up).await.is_err() {
-            self.ask(&["audit"]).await.context("the audit does not add up")?;
+            self.ask(&["audit"]).await.context("the audit failed")?;
         }
         Ok(())
     }
@@ -123,13 +124,13 @@ impl Cluster {
 
 fn ailing(group: &GroupStatus, running: &[&str], wanted: usize) -> Option<String> {
     let GroupStatus { name, leader, voters, lag, .. } = group;
-    let Some(leader) = leader else { return Some(format!("nobody leads {name}")) };
+    let Some(leader) = leader else { return Some(format!("{name} has no leader")) };
     if !running.contains(&leader.as_str()) {
-        return Some(format!("{leader}, which does not run, leads {name}"));
+        return Some(format!("{leader} leads {name} but is not running"));
     }
     let present = voters.iter().filter(|voter| running.contains(&voter.as_str())).count();
     if present < wanted {
-        return Some(format!("{name} has {present} voters that run, not {wanted}"));
+        return Some(format!("{name} has {present} running voters, expected {wanted}"));
     }
     (*lag > LAG).then(|| format!("a replica of {name} lags by {lag}"))
 }

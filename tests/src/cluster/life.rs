@@ -1,4 +1,4 @@
-//! What is done to nodes: killed, paused, stopped, started again, wiped and replaced.
+//! Node lifecycle operations: kill, pause, stop, restart, wipe and replace.
 
 use super::*;
 
@@ -9,16 +9,16 @@ impl Cluster {
             State::Running(node) | State::Paused(node) => Ok(node),
             other => {
                 member.state = other;
-                bail!("node {number} does not run")
+                bail!("node {number} is not running")
             }
         }
     }
 
-    /// SIGKILL; gives the moment at which it was sent.
+    /// Kills a node with SIGKILL and returns the time at which the signal was sent.
     ///
     /// # Errors
     ///
-    /// When the node does not run.
+    /// Fails if the node is not running.
     pub async fn kill(&mut self, number: u8) -> Result<Instant> {
         let node = self.take(number, State::Down)?;
         let at = Instant::now();
@@ -26,32 +26,32 @@ impl Cluster {
         Ok(at)
     }
 
-    /// SIGTERM, and waits for an orderly end.
+    /// Sends SIGTERM and waits for a graceful shutdown.
     ///
     /// # Errors
     ///
-    /// When the node does not run, or does not end in order.
+    /// Fails if the node is not running or does not exit cleanly.
     pub async fn terminate(&mut self, number: u8) -> Result<()> {
         self.take(number, State::Down)?.stop().await
     }
 
-    /// SIGTERM; [`Self::wait_ended`] waits for the end.
+    /// Sends SIGTERM without waiting; [`Self::wait_ended`] waits for the exit.
     ///
     /// # Errors
     ///
-    /// When the node does not run.
+    /// Fails if the node is not running.
     pub fn signal_stop(&self, number: u8) -> Result<()> {
         match &self.member(number).state {
             State::Running(node) => node.signal(Signal::TERM),
-            State::Paused(_) | State::Down | State::Gone => bail!("node {number} does not run"),
+            State::Paused(_) | State::Down | State::Gone => bail!("node {number} is not running"),
         }
     }
 
-    /// SIGSTOP.
+    /// Pauses a node with SIGSTOP.
     ///
     /// # Errors
     ///
-    /// When the node does not run.
+    /// Fails if the node is not running.
     pub fn pause(&mut self, number: u8) -> Result<Instant> {
         let node = self.take(number, State::Down)?;
         let at = Instant::now();
@@ -60,11 +60,11 @@ impl Cluster {
         Ok(at)
     }
 
-    /// SIGCONT.
+    /// Resumes a node with SIGCONT.
     ///
     /// # Errors
     ///
-    /// When the node is not paused.
+    /// Fails if the node is not paused.
     pub fn resume(&mut self, number: u8) -> Result<()> {
         let node = self.take(number, State::Down)?;
         node.signal(Signal::CONT)?;
@@ -76,18 +76,18 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// When it runs, is gone for good, or does not get ready.
+    /// Fails if the node is running, was permanently removed, or does not become ready.
     pub async fn restart(&mut self, number: u8) -> Result<()> {
         let down = matches!(self.member(number).state, State::Down);
         ensure!(down, "node {number} is not down");
         self.start(number).await
     }
 
-    /// Starts several nodes at the same time, so that none waits for a majority in vain.
+    /// Starts several nodes concurrently, so that none of them blocks waiting for a quorum.
     ///
     /// # Errors
     ///
-    /// When one does not get ready.
+    /// Fails if a node does not become ready.
     pub async fn restart_all(&mut self, numbers: &[u8]) -> Result<()> {
         let mut starts = tokio::task::JoinSet::new();
         for &number in numbers {
@@ -96,13 +96,14 @@ impl Cluster {
             starts.spawn(async move { (number, Node::launch(&launch).await) });
         }
         for (number, node) in starts.join_all().await {
-            let node = node.with_context(|| format!("node {number} does not start"))?;
+            let node = node.with_context(|| format!("cannot start node {number}"))?;
             self.member_mut(number).state = State::Running(node);
         }
         Ok(())
     }
 
-    /// Starts a node that is down with another program from now on; none is `mtad`.
+    /// Starts a stopped node with another binary, which later restarts also use. `None` means this
+    /// build's `mtad`.
     ///
     /// # Errors
     ///
@@ -112,11 +113,11 @@ impl Cluster {
         self.restart(number).await
     }
 
-    /// Waits until a node has ended by itself; gives how.
+    /// Waits until a node exits by itself, and returns its exit status.
     ///
     /// # Errors
     ///
-    /// When it runs on for a minute.
+    /// Fails if it is still running after a minute.
     pub async fn wait_ended(&mut self, number: u8) -> Result<std::process::ExitStatus> {
         let mut node = self.take(number, State::Down)?;
         let end = Instant::now() + Duration::from_secs(60);
@@ -127,38 +128,38 @@ impl Cluster {
             sleep(PAUSE).await;
         }
         self.member_mut(number).state = State::Running(node);
-        bail!("node {number} runs on")
+        bail!("node {number} is still running")
     }
 
-    /// Ends a node that the cluster has let go; it never comes back.
+    /// Permanently stops a node that has been removed from the cluster.
     ///
     /// # Errors
     ///
-    /// When it does not run, or does not end in order.
+    /// Fails if it is not running or does not exit cleanly.
     pub async fn retire(&mut self, number: u8) -> Result<()> {
         self.take(number, State::Gone)?.stop().await
     }
 
-    /// Nodes that are to come back.
+    /// The nodes that are stopped and expected to restart.
     #[must_use]
     pub fn all_down(&self) -> Vec<u8> {
         self.numbers(|state| matches!(state, State::Down))
     }
 
-    /// The file system of a node.
+    /// The private file system of a node.
     ///
     /// # Errors
     ///
-    /// When it has none of its own.
+    /// Fails if the node has none.
     pub fn disk(&self, number: u8) -> Result<&SmallDisk> {
         self.member(number).disk.as_ref().context("the node has no disk of its own")
     }
 
-    /// Changes the way between all nodes.
+    /// Sets the network conditions between all nodes.
     ///
     /// # Errors
     ///
-    /// When there are no proxies.
+    /// Fails if the cluster has no proxies.
     pub fn set_way(&self, way: Way) -> Result<()> {
         ensure!(self.plan.proxies, "there are no proxies between the nodes");
         let proxies = self.members.iter().filter_map(|member| member.proxy.as_ref());
@@ -170,20 +171,20 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// When there are no proxies.
+    /// Fails if the cluster has no proxies.
     pub fn proxy(&self, number: u8) -> Result<&Proxy> {
         self.member(number).proxy.as_ref().context("there are no proxies between the nodes")
     }
 
-    /// A running node.
+    /// The process of a running node.
     ///
     /// # Errors
     ///
-    /// When it does not run.
+    /// Fails if the node is not running.
     pub fn node(&self, number: u8) -> Result<&Node> {
         match &self.member(number).state {
             State::Running(node) => Ok(node),
-            State::Paused(_) | State::Down | State::Gone => bail!("node {number} does not run"),
+            State::Paused(_) | State::Down | State::Gone => bail!("node {number} is not running"),
         }
     }
 
@@ -204,13 +205,13 @@ impl Cluster {
         self.log(number).lines().filter(is_report).map(str::to_owned).collect()
     }
 
-    /// The configuration that all share.
+    /// The configuration that all nodes share.
     #[must_use]
     pub fn shared(&self) -> &str {
         &self.plan.shared
     }
 
-    /// The process of a node.
+    /// The process id of a node.
     #[must_use]
     pub fn pid(&self, number: u8) -> Option<u32> {
         match &self.member(number).state {
@@ -219,11 +220,11 @@ impl Cluster {
         }
     }
 
-    /// Has a node ended by itself? If so, it counts as down from now on.
+    /// Whether a node has exited by itself. If so, it is marked as down.
     ///
     /// # Errors
     ///
-    /// When it does not run.
+    /// Fails if the node is already marked as not running.
     pub fn has_ended(&mut self, number: u8) -> Result<bool> {
         let mut node = self.take(number, State::Down)?;
         if node.ended()?.is_some() {
@@ -233,11 +234,11 @@ impl Cluster {
         Ok(false)
     }
 
-    /// Removes the disk of a node that is down; it never comes back.
+    /// Deletes the spool of a stopped node and marks the node as permanently removed.
     ///
     /// # Errors
     ///
-    /// When it runs, or its files cannot be removed.
+    /// Fails if the node is running or its files cannot be removed.
     pub fn wipe(&mut self, number: u8) -> Result<()> {
         let member = self.member_mut(number);
         ensure!(matches!(member.state, State::Down), "node {number} is not down");
@@ -246,20 +247,20 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a new node in the place of one that is gone; gives its number.
+    /// Starts a new node to replace a lost one, and returns its number.
     ///
     /// # Errors
     ///
-    /// When the cluster gives no token for it, or it does not get ready.
+    /// Fails if no replacement token is issued or the node does not become ready.
     pub async fn replace(&mut self, gone: u8) -> Result<u8> {
         let id = self.member(gone).id.clone();
         let token = self.ask(&["cluster", "replace", &id]).await?;
         let token = token.lines().last().context("no token for the new node")?.trim().to_owned();
-        let door = self.running().context("no node runs")?;
+        let door = self.running().context("no node is running")?;
         self.join_with(door, &token).await
     }
 
-    /// The ends of the nodes' logs, for a failure.
+    /// The last lines of all nodes' logs, for failure reports.
     #[must_use]
     pub fn logs(&self) -> String {
         let mut text = String::new();

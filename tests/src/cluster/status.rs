@@ -1,60 +1,60 @@
-//! What `mtactl cluster status` says.
+//! Parses the output of `mtactl cluster status`.
 
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-/// The state of the cluster as one node tells it.
+/// The state of the cluster according to one node.
 #[derive(Clone, Debug, Default)]
 pub struct Status {
     /// Members, in the order of the reply.
     pub members: Vec<MemberStatus>,
     /// Raft groups.
     pub groups: Vec<GroupStatus>,
-    /// How many nodes can be lost together, whichever they are.
+    /// How many arbitrary nodes can be lost at the same time.
     pub can_lose_any: u64,
 }
 
-/// A member.
+/// The status of one member.
 #[derive(Clone, Debug)]
 pub struct MemberStatus {
-    /// `n1`.
+    /// The node id, such as `n1`.
     pub id: String,
-    /// Where other nodes find it.
+    /// The address at which other nodes reach it.
     pub address: String,
-    /// `active`, `draining` and so on.
+    /// The member state: `active`, `draining` and so on.
     pub standing: String,
-    /// The node that answered reaches it.
+    /// Whether the reporting node can reach it.
     pub reachable: bool,
-    /// The version of the shared configuration that it runs with.
+    /// The version of the shared configuration that it uses.
     pub configuration: u64,
 }
 
 /// A Raft group.
 #[derive(Clone, Debug)]
 pub struct GroupStatus {
-    /// `meta`, `accounting`, `p0`.
+    /// The group's name, such as `meta`, `accounting` or `p0`.
     pub name: String,
-    /// The node that leads it.
+    /// The id of the leader, if there is one.
     pub leader: Option<String>,
-    /// Its term.
+    /// The Raft term.
     pub term: u64,
-    /// Its voters.
+    /// The ids of the voters.
     pub voters: Vec<String>,
-    /// The most that a replica lags behind, in entries.
+    /// The largest lag of any replica, in entries.
     pub lag: u64,
-    /// Every replica answers, and has applied all that the leader has.
+    /// Whether every replica is reachable and has applied everything that the leader has.
     pub is_caught_up: bool,
 }
 
 impl Status {
-    /// Reads the reply with `--json`.
+    /// Parses the `--json` output.
     ///
     /// # Errors
     ///
-    /// When it is no such reply.
+    /// Fails if the text is not a cluster status.
     pub fn parse(text: &str) -> Result<Self> {
-        let reply: Value = serde_json::from_str(text).context("no JSON")?;
-        let data = reply.get("data").context("no data")?;
+        let reply: Value = serde_json::from_str(text).context("the status is not JSON")?;
+        let data = reply.get("data").context("the status has no `data`")?;
         Ok(Self {
             members: list(data, "member")?.iter().map(member).collect::<Result<_>>()?,
             groups: list(data, "group")?.iter().map(group).collect::<Result<_>>()?,
@@ -68,7 +68,7 @@ impl Status {
         self.group(group)?.leader.as_deref()
     }
 
-    /// A group.
+    /// The group with this name.
     #[must_use]
     pub fn group(&self, name: &str) -> Option<&GroupStatus> {
         self.groups.iter().find(|group| group.name == name)
@@ -82,13 +82,13 @@ impl Status {
     }
 }
 
-/// A list under its name or the plural of it.
+/// The array under the key `name` or its plural.
 fn list<'a>(data: &'a Value, name: &str) -> Result<&'a Vec<Value>> {
     let found = data.get(name).or_else(|| data.get(format!("{name}s")));
     found.and_then(Value::as_array).with_context(|| format!("no {name}s in {data}"))
 }
 
-/// A node is named `n1` or numbered 1; 0 is nobody.
+/// Parses a node reference: an id such as `n1`, or a number such as 1. The number 0 means no node.
 fn node(value: &Value) -> Option<String> {
     match value {
         Value::String(name) if !name.is_empty() && name != "-" => Some(name.clone()),
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replies_are_read() {
+    fn cluster_status_json_is_parsed() {
         let text = r#"{"status":"success","data":{
             "members":[{"id":"n1","address":"a:1","standing":"active","reachable":true}],
             "groups":[{"name":"meta","leader":"n1","term":3,"voters":["n1","n2"],"lag":2},

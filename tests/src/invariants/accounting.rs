@@ -1,4 +1,4 @@
-//! Law 4: one row per outcome, in files that are the same everywhere.
+//! Invariant 4: exactly one accounting row per result, in files that are identical on all replicas.
 
 use std::collections::{HashMap, HashSet};
 
@@ -20,7 +20,7 @@ pub(super) fn judge(history: &History, figures: &mut Figures) -> Vec<Violation> 
     found
 }
 
-/// Accepted recipients without a row; as many as are queued may have none yet.
+/// Finds accepted recipients without a row, allowing for the number that are still queued.
 fn missing(
     history: &History,
     rows: &HashMap<Recipient, Vec<bool>>,
@@ -48,7 +48,7 @@ fn twice(
     Violation::about(Law::RowsOnce, "recipients have more than one terminal row", &wrong)
 }
 
-/// Rows of deliveries that no receiver saw.
+/// Finds delivery rows for deliveries that no receiver saw.
 fn untrue(history: &History, rows: &HashMap<Recipient, Vec<bool>>) -> Option<Violation> {
     let taken = history.transactions.iter().filter(|transaction| transaction.taken);
     let came: HashSet<Recipient> = taken.flat_map(|t| t.recipients.iter().copied()).collect();
@@ -56,7 +56,7 @@ fn untrue(history: &History, rows: &HashMap<Recipient, Vec<bool>>) -> Option<Vio
     let mut wrong: Vec<_> =
         claims.map(|(recipient, _)| *recipient).filter(|r| !came.contains(r)).collect();
     wrong.sort();
-    Violation::about(Law::RowsOnce, "rows tell of deliveries that nobody saw", &wrong)
+    Violation::about(Law::RowsOnce, "rows record deliveries that no receiver saw", &wrong)
 }
 
 fn differing(replicas: &[Replica]) -> Vec<Violation> {
@@ -80,6 +80,6 @@ fn difference(one: &Replica, other: &Replica) -> Option<String> {
     }
     one.files.iter().zip(&other.files).find_map(|((name, a), (_, b))| {
         let same = a.iter().zip(b).take_while(|(a, b)| a == b).count();
-        (a != b).then(|| format!("{name}, {} and {} bytes, from {same} on", a.len(), b.len()))
+        (a != b).then(|| format!("{name}, {} and {} bytes, first difference at byte {same}", a.len(), b.len()))
     })
 }

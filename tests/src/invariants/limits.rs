@@ -1,18 +1,18 @@
-//! Law 5: what the cluster does to a receiver, all nodes together.
+//! Invariant 5: cluster-wide limits on the traffic to each receiver.
 
 use std::time::Duration;
 
 use super::{Figures, Law, Tolerance, Violation};
 use crate::history::{At, Connection, History, Limit, Rule, Tried};
 
-/// The most that was seen of something limited.
+/// The peak value observed for a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Peak {
-    /// The receiver, by its number from 0.
+    /// The receiver's number, starting at 0.
     pub receiver: u8,
-    /// What is limited, and to how much.
+    /// The limited quantity and its maximum.
     pub rule: Rule,
-    /// The most at any instant or in any such time.
+    /// The highest value at any instant, or in any window of the rule's length.
     pub most: u32,
 }
 
@@ -46,8 +46,8 @@ fn applies(limit: &Limit, receiver: u8, source: std::net::IpAddr) -> bool {
     limit.receiver == receiver && limit.source.is_none_or(|only| only == source)
 }
 
-/// When the receiver may stop to count a connection: its end, or the moment at which its node was
-/// frozen and could not end it.
+/// When a connection stops counting toward the limit: when it ends, or when its node is paused and
+/// can no longer close it.
 fn end(history: &History, connection: &Connection) -> Option<At> {
     let frozen = history.faults.iter().filter(|fault| {
         let until = connection.ended.unwrap_or(At::MAX);
@@ -71,10 +71,10 @@ fn connections(
         changes.push((connection.opened, true));
         changes.extend(end(history, connection).map(|at| (at, false)));
     }
-    // At the same moment ends come first.
+    // At equal times, closes sort before opens.
     changes.sort();
     let (mut open, mut most, mut over) = (0_u32, 0, None);
-    // How long, and since when.
+    // The duration and start of the longest period above the limit.
     let mut longest = (Duration::ZERO, At::ZERO);
     for (at, opens) in changes {
         open = if opens { open + 1 } else { open.saturating_sub(1) };
@@ -94,7 +94,7 @@ fn connections(
     let (long, when) = longest;
     let violation = (long > tolerance.skew).then(|| {
         let what = format!(
-            "receiver {} had {most} connections, {allowed} are allowed, for {long:?} at {when:?}: {}",
+            "receiver {} had {most} connections (limit {allowed}) for {long:?} at {when:?}: {}",
             limit.receiver,
             whose(history, limit, when)
         );
@@ -103,7 +103,7 @@ fn connections(
     (most, violation)
 }
 
-/// Whose connections were open at a moment, and since when and until when.
+/// Lists the connections open at `at`, each with its node, start and end.
 fn whose(history: &History, limit: &Limit, at: At) -> String {
     let open = history.connections.iter().filter(|connection| {
         let until = end(history, connection).unwrap_or(At::MAX);
@@ -118,7 +118,8 @@ fn whose(history: &History, limit: &Limit, at: At) -> String {
     open.map(one).collect::<Vec<_>>().join(", ")
 }
 
-/// The most events in any window of this length, and the violation when it is more than allowed.
+/// The highest number of events in any window of length `per`, and a violation if it exceeds
+/// `allowed`.
 fn rate(
     mut events: Vec<At>,
     limit: &Limit,
@@ -138,8 +139,8 @@ fn rate(
     }
     let violation = (most > allowed).then(|| {
         let receiver = limit.receiver;
-        let what = format!("receiver {receiver} had {most} in {per:?} from {when:?} on");
-        Violation::new(Law::Limits, format!("{what}, {:?} is allowed", limit.rule))
+        let what = format!("receiver {receiver} saw {most} within {per:?} starting at {when:?}");
+        Violation::new(Law::Limits, format!("{what}, the limit is {:?}", limit.rule))
     });
     (most, violation)
 }

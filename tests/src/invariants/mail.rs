@@ -1,11 +1,12 @@
-//! Laws 1 to 3: nothing lost, nothing that was refused, nothing twice.
+//! Invariants 1 to 3: no mail is lost, no rejected mail is delivered, and no mail is duplicated
+//! without a fault.
 
 use std::collections::{HashMap, HashSet};
 
 use super::{Figures, Law, Tolerance, Violation, is_in_flight};
 use crate::history::{Fault, History, Recipient, Sent, Transaction};
 
-/// Every copy that a receiver took, by recipient, in the order of the final dots.
+/// Every copy that a receiver accepted, by recipient, ordered by the time of the final dot.
 type Copies<'a> = HashMap<Recipient, Vec<&'a Transaction>>;
 
 pub(super) fn judge(
@@ -37,7 +38,8 @@ fn copies(history: &History) -> Copies<'_> {
     copies
 }
 
-/// Transactions between final dot and recorded outcome, at each fault.
+/// Counts, over all faults, the transactions that were between the final dot and the commit of
+/// their result.
 fn in_flight(history: &History, tolerance: Tolerance) -> usize {
     let at = |fault: &Fault| {
         history.transactions.iter().filter(|t| is_in_flight(t, fault, tolerance)).count()
@@ -81,7 +83,7 @@ fn lost(
 fn changed(history: &History) -> Option<Violation> {
     let changed = history.transactions.iter().filter(|t| t.taken && !t.intact);
     let recipients: Vec<_> = changed.flat_map(|t| t.recipients.iter().copied()).collect();
-    Violation::about(Law::NothingLost, "came changed", &recipients)
+    Violation::about(Law::NothingLost, "arrived corrupted", &recipients)
 }
 
 fn refused(history: &History, copies: &Copies<'_>) -> Option<Violation> {
@@ -90,10 +92,11 @@ fn refused(history: &History, copies: &Copies<'_>) -> Option<Violation> {
     };
     let refused = history.sent.iter().filter(surely).flat_map(Sent::recipients);
     let came: Vec<_> = refused.filter(|recipient| copies.contains_key(recipient)).collect();
-    Violation::about(Law::RefusedStaysOut, "refused, and came to a receiver", &came)
+    Violation::about(Law::RefusedStaysOut, "rejected, but delivered to a receiver", &came)
 }
 
-/// How often the load source may have brought a message into the cluster more than once.
+/// For each message, how many extra copies the load generator may have stored in the cluster by
+/// resubmitting it.
 pub(super) fn repeats(history: &History) -> HashMap<u32, usize> {
     let again = |sent: &Sent| {
         let stored = |n: &crate::history::Attempt| {
@@ -132,5 +135,5 @@ fn duplicates(
         }
     }
     wrong.sort();
-    Violation::about(Law::NoDuplicates, "came again, and no fault explains it", &wrong)
+    Violation::about(Law::NoDuplicates, "delivered again, and no fault explains it", &wrong)
 }

@@ -25,8 +25,8 @@ fn sent(id: u32, answers: &[Answer]) -> Sent {
     Sent { id, recipients: 1, refused: Vec::new(), attempts }
 }
 
-/// Node 0 brings a message at `dot`; the reply goes out a second later, and another second later the
-/// next message but one has ended.
+/// A delivery by node 0 whose final dot arrives at `dot`. The reply is sent one second later, and
+/// the result is known to be committed after another second.
 fn came(id: u32, dot: u64) -> Transaction {
     Transaction {
         receiver: 0,
@@ -51,7 +51,7 @@ const fn row(id: u32, delivered: bool) -> Row {
     Row { recipient: to(id), delivered }
 }
 
-/// One message accepted, delivered and accounted.
+/// A history in which one message is accepted, delivered and accounted for.
 fn good() -> History {
     History {
         sent: vec![sent(1, &[Answer::Accepted])],
@@ -69,7 +69,7 @@ fn broken(history: &History) -> Vec<Law> {
 }
 
 #[test]
-fn a_good_run_breaks_nothing() {
+fn a_correct_run_has_no_violations() {
     let judgement = judge(&good(), Tolerance::default());
     assert_eq!(judgement.violations, []);
     let expected = Figures { accepted: 1, delivered: 1, rows: 1, ..Figures::default() };
@@ -77,7 +77,7 @@ fn a_good_run_breaks_nothing() {
 }
 
 #[test]
-fn what_was_accepted_is_delivered_bounced_or_queued() {
+fn accepted_mail_must_be_delivered_bounced_or_queued() {
     let lost = History { transactions: vec![], rows: vec![], ..good() };
     assert_eq!(broken(&lost), [Law::NothingLost, Law::RowsOnce]);
     assert_eq!(judge(&lost, Tolerance::default()).violations[0].recipients, [to(1)]);
@@ -91,7 +91,7 @@ fn what_was_accepted_is_delivered_bounced_or_queued() {
 }
 
 #[test]
-fn what_was_refused_stays_out_and_what_nobody_answered_may_come() {
+fn rejected_mail_must_not_arrive_but_in_doubt_mail_may() {
     let cases = [
         (Answer::Refused(550), vec![Law::RefusedStaysOut]),
         (Answer::Unsent, vec![Law::RefusedStaysOut]),
@@ -105,9 +105,9 @@ fn what_was_refused_stays_out_and_what_nobody_answered_may_come() {
 }
 
 #[test]
-fn only_what_was_in_flight_at_a_fault_may_come_twice() {
+fn only_mail_in_flight_during_a_fault_may_be_duplicated() {
     let twice = History { transactions: vec![came(1, 10), came(1, 20)], ..good() };
-    // Final dot at 10, reply at 11, on record at 12.
+    // The final dot is at 10 s, the reply at 11 s and the commit at 12 s.
     let cases = [
         ("no fault", None, false),
         ("before the dot", Some(fault(0, 9)), false),
@@ -115,7 +115,7 @@ fn only_what_was_in_flight_at_a_fault_may_come_twice() {
         ("after the reply", Some(fault(0, 12)), true),
         ("after it was recorded", Some(fault(0, 13)), false),
         ("another node", Some(fault(1, 10)), false),
-        ("after the copy", Some(fault(0, 21)), false),
+        ("after the duplicate", Some(fault(0, 21)), false),
     ];
     for (name, fault, allowed) in cases {
         let history = History { faults: fault.into_iter().collect(), ..twice.clone() };
@@ -126,7 +126,7 @@ fn only_what_was_in_flight_at_a_fault_may_come_twice() {
 }
 
 #[test]
-fn a_silent_session_has_recorded_its_outcome_after_a_while() {
+fn an_idle_session_is_assumed_to_commit_within_the_tolerance() {
     let mut first = came(1, 10);
     first.recorded = None;
     for (at, allowed) in [(13, true), (14, false)] {
@@ -140,7 +140,7 @@ fn a_silent_session_has_recorded_its_outcome_after_a_while() {
 }
 
 #[test]
-fn a_reply_that_was_never_written_explains_a_copy() {
+fn a_reply_that_was_never_written_explains_a_duplicate() {
     let mut first = came(1, 10);
     first.replied = None;
     first.recorded = None;
@@ -149,7 +149,7 @@ fn a_reply_that_was_never_written_explains_a_copy() {
 }
 
 #[test]
-fn the_source_may_repeat_what_was_not_answered() {
+fn resubmission_after_a_missing_reply_is_not_a_duplicate() {
     let history = History {
         sent: vec![sent(1, &[Answer::Unknown, Answer::Accepted])],
         transactions: vec![came(1, 10), came(1, 20)],
@@ -164,7 +164,7 @@ fn the_source_may_repeat_what_was_not_answered() {
 }
 
 #[test]
-fn rows_come_once_and_are_true() {
+fn each_result_needs_exactly_one_accurate_row() {
     let twice = History { rows: vec![row(1, true), row(1, true)], ..good() };
     assert_eq!(broken(&twice), [Law::RowsOnce]);
     let both = History { rows: vec![row(1, true), row(1, false)], ..good() };
@@ -176,7 +176,7 @@ fn rows_come_once_and_are_true() {
 }
 
 #[test]
-fn replicas_of_the_files_are_the_same() {
+fn accounting_replicas_must_be_identical() {
     let replica = |node, files: &[(&str, &str)]| Replica {
         node,
         files: files.iter().map(|(n, c)| ((*n).to_owned(), c.as_bytes().to_vec())).collect(),
@@ -261,8 +261,8 @@ fn required_encryption_covers_envelopes_too() {
 }
 
 #[test]
-fn nothing_is_accepted_without_a_majority() {
-    // Dot at 0, answered at 1.
+fn nothing_may_be_accepted_without_a_quorum() {
+    // The final dot is at 0 s and the reply at 1 s.
     let cases = [(0, 0, 2, false), (0, 1, 2, true), (0, 0, 1, true), (1, 0, 2, true)];
     for (node, from, until, holds) in cases {
         let minorities = vec![Minority { node, from: s(from), until: s(until) }];

@@ -1,4 +1,4 @@
-//! Convoy: one node, or a cluster whose nodes share the machine.
+//! Convoy as the system under test: one node, or a cluster on this machine.
 
 use std::net::SocketAddr;
 
@@ -10,7 +10,8 @@ use crate::cluster::{Cluster, Plan};
 use crate::programs::free_port;
 
 pub(super) async fn start(setting: &Setting, nodes: u8) -> Result<Running> {
-    // Nodes of a cluster share their configuration, and this port is of one of them.
+    // Only a single node gets an implicit TLS listener: cluster nodes share their configuration and
+    // cannot all bind the same port.
     let encrypted: Option<SocketAddr> =
         if nodes == 1 { Some(([127, 0, 0, 1], free_port()?).into()) } else { None };
     let mut shared = configuration(setting, nodes);
@@ -18,7 +19,7 @@ pub(super) async fn start(setting: &Setting, nodes: u8) -> Result<Running> {
         shared += &format!("smtp-listener {address} tls=yes\n");
     }
     if nodes > 3 {
-        // So that each leads as many as the others.
+        // Two partitions per node, so that every node leads the same number.
         shared += &format!("queue-partitions {}\n", 2 * nodes);
     }
     let cluster = Cluster::found(Plan::new(nodes, &setting.directory, shared)).await?;
@@ -32,7 +33,7 @@ pub(super) async fn start(setting: &Setting, nodes: u8) -> Result<Running> {
 
 fn processes(cluster: &Cluster) -> Result<Vec<u32>> {
     let processes = cluster.all().into_iter().map(|number| cluster.pid(number));
-    processes.collect::<Option<_>>().context("a node has ended")
+    processes.collect::<Option<_>>().context("a node has exited")
 }
 
 pub(super) async fn stop(mut cluster: Cluster) -> Result<()> {
@@ -41,14 +42,14 @@ pub(super) async fn stop(mut cluster: Cluster) -> Result<()> {
     }
     for number in cluster.all_running() {
         let status = cluster.wait_ended(number).await?;
-        ensure!(status.success(), "a node ended with {status}");
+        ensure!(status.success(), "a node exited with {status}");
     }
     Ok(())
 }
 
-/// Gives the moment of the start and the new process.
+/// Restarts a single node. Returns the time of the restart and the new process id.
 pub(super) async fn restart(cluster: &mut Cluster, end: End) -> Result<(Instant, Vec<u32>)> {
-    ensure!(cluster.all().len() == 1, "a cluster is never down as a whole");
+    ensure!(cluster.all().len() == 1, "only a single node can be restarted, not a whole cluster");
     match end {
         End::Orderly => cluster.terminate(0).await?,
         End::Killed => _ = cluster.kill(0).await?,
@@ -58,9 +59,9 @@ pub(super) async fn restart(cluster: &mut Cluster, end: End) -> Result<(Instant,
     Ok((began, processes(cluster)?))
 }
 
-/// Accounting rows are written, as everybody who runs such a server does. What cannot be sent is
-/// tried again soon, because the bench waits for it. Each node has as many deliveries at a time as
-/// the other servers.
+/// Convoy's configuration. Accounting is on, as in any real deployment. Retries are quick, because
+/// the benchmark waits for every message. Each node gets as many concurrent deliveries as the other
+/// servers.
 fn configuration(setting: &Setting, nodes: u8) -> String {
     format!(
         "smtp-server-tls-certificate {}\ntotal-max-smtp-in 2000\n\

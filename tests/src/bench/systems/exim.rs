@@ -1,4 +1,5 @@
-//! Exim, unpacked from Debian's packages: they cannot be installed beside Postfix.
+//! Exim as the system under test. Debian's packages are only unpacked, because they conflict with
+//! Postfix.
 
 use std::path::Path;
 
@@ -9,8 +10,8 @@ use super::{Running, Setting};
 use crate::programs::{free_port, run};
 use crate::shim::ALWAYS_SLOW;
 
-/// The user that the package is built for, which only its installation makes. Exim sees it in a
-/// view of the file system that ends with it.
+/// The user that the package is built for, which only a real installation creates. Exim sees this
+/// entry in a private mount namespace that ends with the process.
 const USER: &str = "Debian-exim:x:64999:64999::/nonexistent:/usr/sbin/nologin";
 const GROUP: &str = "Debian-exim:x:64999:";
 
@@ -34,7 +35,8 @@ pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running
     Running::of_program(command, directory, listener).await
 }
 
-/// Exim's user has to reach the program, wherever it is.
+/// Sets up the mount namespace and starts Exim. The installation is bind-mounted where Exim's user
+/// can reach it.
 const SCRIPT: &str = "\
 mount --bind \"$2/passwd\" /etc/passwd
 mount --bind \"$2/group\" /etc/group
@@ -42,7 +44,8 @@ mount --bind \"$1\" \"$2/exim\"
 export LD_LIBRARY_PATH=$(echo \"$2\"/exim/usr/lib/*-linux-gnu)
 exec \"$2/exim/usr/sbin/exim4\" -C \"$2/exim.conf\" -bdf -q10s";
 
-/// Mail goes out at once whatever came before it over the same connection.
+/// Exim's configuration. Every message is delivered immediately, however many preceded it on the
+/// same connection.
 fn configuration(setting: &Setting, port: u16) -> String {
     format!(
         "primary_hostname = exim.example\n\

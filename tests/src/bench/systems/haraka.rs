@@ -1,4 +1,4 @@
-//! Haraka, with a worker for each processor, logging only what goes wrong.
+//! Haraka as the system under test, with one worker per CPU and only errors logged.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running
         std::fs::create_dir_all(directory.join(part))?;
     }
     let certificate = setting.certificate.display();
-    // Without these it has openssl search for some, which takes a processor for up to minutes.
+    // Without DH parameters, Haraka has openssl generate them, which can occupy a CPU for minutes.
     let group = ["genpkey", "-genparam", "-algorithm", "DH", "-pkeyopt", "group:ffdhe2048"];
     let files = [
         ("config/dhparams.pem", run("openssl", &group).await?),
@@ -32,7 +32,7 @@ pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running
     for (name, text) in files {
         std::fs::write(directory.join(name), text)?;
     }
-    // Haraka does not start a session without all sections of this one.
+    // Haraka does not start a session unless this file has all its sections.
     let package = installed.join("node_modules/Haraka");
     std::fs::copy(package.join("config/connection.ini"), directory.join("config/connection.ini"))?;
     let mut command = Command::new("node");
@@ -41,7 +41,7 @@ pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running
     Running::of_program(command, directory, listener).await
 }
 
-/// Takes mail from everybody and sends all of it to the target.
+/// A plugin that allows relaying for every client and routes all mail to the target.
 fn plugin(setting: &Setting) -> String {
     format!(
         "exports.hook_connect = (next, connection) => {{ connection.relaying = true; next(); }};\n\

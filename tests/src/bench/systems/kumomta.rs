@@ -1,4 +1,5 @@
-//! KumoMTA, with its queue in RocksDB and every message synced before its `250`.
+//! KumoMTA as the system under test, with its queue in RocksDB and every message synced before the
+//! `250` reply.
 
 use std::path::Path;
 
@@ -14,16 +15,17 @@ pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running
     let mut command = Command::new(installed);
     command.args(["--policy", "init.lua"]).env("KUMOD_LOG", "error");
     if rustix::process::geteuid().is_root() {
-        // It wants to be told who it is to be.
+        // When started as root, it requires an explicit user.
         command.args(["--user", "root"]);
     }
     let listener = ([127, 0, 0, 1], port).into();
     Running::of_program(command, directory, listener).await
 }
 
-/// A sync holds up the thread of its session, so there are many threads: with the default, one for two
-/// processors, it has half of the speed. Mail for which the ready queue has no room would wait for up
-/// to a minute, so there is room for all. Like Convoy it logs deliveries and bounces only.
+/// KumoMTA's policy. An fsync blocks the session's thread, so there are many threads; the default
+/// of one thread on two CPUs halves the throughput. The ready queue is large enough for all mail,
+/// because overflow would wait for up to a minute. Like Convoy, it logs only deliveries and
+/// bounces.
 fn policy(setting: &Setting, port: u16) -> String {
     let (certificate, target) = (setting.certificate.display(), setting.target);
     format!(

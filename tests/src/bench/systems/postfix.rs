@@ -1,4 +1,4 @@
-//! Postfix, tuned for throughput where that costs no safety.
+//! Postfix as the system under test, tuned for throughput without sacrificing safety.
 
 use anyhow::{Context, Result};
 
@@ -30,7 +30,7 @@ pub(super) async fn start(setting: &Setting) -> Result<Running> {
          tlsproxy unix - - n - 0 tlsproxy"
     );
     let postfix = Postfix::start(&setting.directory, &settings, &services).await?;
-    let process = postfix.pid().context("Postfix has ended")?;
+    let process = postfix.pid().context("Postfix has exited")?;
     Ok(Running {
         listeners: vec![([127, 0, 0, 1], port).into()],
         encrypted: vec![([127, 0, 0, 1], encrypted).into()],

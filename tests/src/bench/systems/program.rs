@@ -1,4 +1,4 @@
-//! A server that stays in the foreground.
+//! Runs a foreground server as a child process.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -12,11 +12,11 @@ use tokio::process::{Child, Command};
 
 use crate::node::eventually;
 
-/// How long it may take to end.
+/// How long the server may take to exit.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A running program; when dropped it is killed with all that it has started, which would take processors
-/// from the next run.
+/// A running server. Dropping it kills its whole process group, so that leftover children take no
+/// CPU time from the next run.
 #[derive(Debug)]
 pub(super) struct Program {
     child: Child,
@@ -25,7 +25,7 @@ pub(super) struct Program {
 }
 
 impl Program {
-    /// Starts it with its output in a file of `directory`, and waits until it listens.
+    /// Starts the server with its output in a file in `directory`, and waits until it listens.
     pub(super) async fn start(
         mut command: Command,
         directory: &Path,
@@ -42,7 +42,7 @@ impl Program {
             .spawn()
             .with_context(|| format!("cannot start {:?}", command.as_std().get_program()))?;
         let group = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-        let program = Self { child, group: group.context("it has no process")?, output };
+        let program = Self { child, group: group.context("the server has no process id")?, output };
         let listens = async || TcpStream::connect(listener).await.ok();
         eventually("the server", listens).await.with_context(|| program.said())?;
         Ok(program)
@@ -52,12 +52,12 @@ impl Program {
         self.child.id()
     }
 
-    /// What it printed.
+    /// The server's output so far.
     pub(super) fn said(&self) -> String {
         std::fs::read_to_string(&self.output).unwrap_or_default()
     }
 
-    /// SIGTERM, and SIGKILL when that is not enough.
+    /// Sends SIGTERM, then SIGKILL if the server does not exit in time.
     pub(super) async fn stop(mut self) -> Result<()> {
         kill_process(self.group, Signal::TERM)?;
         if tokio::time::timeout(PATIENCE, self.child.wait()).await.is_err() {
@@ -69,7 +69,7 @@ impl Program {
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // Mostly nothing is left of it.
+        // Usually the group is already gone.
         let _ = kill_process_group(self.group, Signal::KILL);
     }
 }
@@ -82,10 +82,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_a_server_has_started_ends_with_it() -> Result<()> {
+    async fn stopping_a_server_also_kills_its_children() -> Result<()> {
         let (directory, ours) = (tempfile::tempdir()?, TcpListener::bind("127.0.0.1:0").await?);
         let address = ours.local_addr()?;
-        // Its child holds a connection for as long as it lives.
+        // The server's child keeps a connection open for as long as it lives.
         let child = format!("echo; exec sleep 600) >/dev/tcp/127.0.0.1/{}", address.port());
         let mut command = Command::new("bash");
         command.args(["-c", &format!("({child} & wait")]);

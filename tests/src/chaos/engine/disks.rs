@@ -1,4 +1,4 @@
-//! Disks that are full or slow.
+//! The steps that make a node's disk full or slow.
 
 use super::*;
 

@@ -1,8 +1,8 @@
-//! What nodes use while nothing happens.
+//! Measures the CPU and memory use of idle nodes.
 
 use super::*;
 
-/// Watches the nodes while they have nothing to do.
+/// Measures the idle nodes for `time` and returns the highest CPU and memory use among them.
 pub(super) async fn idle(trial: &Trial, time: Duration) -> Result<Idle> {
     if time.is_zero() {
         return Ok(Idle::default());
@@ -28,7 +28,7 @@ fn process(pid: u32, file: &str) -> Result<String> {
 /// CPU time of a process so far.
 fn cpu(pid: u32) -> Result<Duration> {
     let stat = process(pid, "stat")?;
-    // The name of the program, in parentheses, may hold blanks.
+    // The command name, in parentheses, may contain spaces.
     let rest = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
     let ticks = rest.split_whitespace().skip(11).take(2).map(str::parse::<u64>);
     let ticks: u64 = ticks.sum::<Result<u64, _>>()?;

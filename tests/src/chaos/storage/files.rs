@@ -1,4 +1,4 @@
-//! Chooses a file of a stopped node, and damages it.
+//! File corruption: selects a file of a stopped node and damages it.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 
 const PAGE_BYTES: usize = 4096;
 
-/// A file of a node.
+/// A kind of file in a node's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum File {
     /// The store's write-ahead log.
@@ -48,7 +48,7 @@ impl File {
         Self::Authority,
     ];
 
-    /// Its part of a cell's name. It begins with the kind that the node reports.
+    /// The file's part of a cell's name. It starts with the file kind that the node reports.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Log => "log",
@@ -84,7 +84,7 @@ impl File {
         }
     }
 
-    /// Its directory below the node's, and the prefix and suffix of its name.
+    /// The file's directory relative to the node's, and the prefix and suffix of its name.
     const fn pattern(self) -> (&'static str, &'static str, &'static str) {
         match self {
             Self::Log => ("spool/store", "", ".log"),
@@ -127,10 +127,10 @@ impl File {
     }
 }
 
-/// What happens to a file.
+/// The way in which a file is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// One bit changes.
+    /// One bit is flipped.
     Flip,
     /// One page of 4 KiB is zeroed.
     Zero,
@@ -172,7 +172,7 @@ impl Fault {
         }
     }
 
-    /// The content after the fault; none when the file is gone.
+    /// The file's content after the fault; `None` if the file is deleted.
     fn apply(self, content: &[u8], offset: usize) -> Option<Vec<u8>> {
         let mut content = content.to_vec();
         let extent = self.extent(offset, content.len());
@@ -189,9 +189,9 @@ impl Fault {
 /// A file that has been damaged.
 pub(super) struct Damaged {
     pub(super) file: File,
-    /// Its name without the directory.
+    /// The file name, without the directory.
     pub(super) name: String,
-    /// The messages whose text is in or next to the damaged bytes.
+    /// The messages whose data is in or next to the damaged bytes.
     pub(super) messages: BTreeSet<u32>,
 }
 
@@ -203,8 +203,8 @@ impl Damaged {
     }
 }
 
-/// Damages a file of the stopped node in `node`. In a log or blob file the fault hits the text of a
-/// message that is still queued, so that it cannot be harmless.
+/// Damages a file of the stopped node in the directory `node`. In a log or blob file, the fault
+/// hits a message that is still queued, so that it always matters.
 pub(super) fn damage(
     node: &Path,
     (file, fault): (File, Fault),
@@ -231,7 +231,7 @@ pub(super) fn damage(
     Ok(Damaged { file, name, messages: touched(&texts, &fault.extent(offset, content.len())) })
 }
 
-/// Where the `Message-ID` of each test message is, with the message's number.
+/// The offset of each test message's `Message-ID` header, with the message's number.
 pub(super) fn message_offsets(content: &[u8]) -> Vec<(usize, u32)> {
     const FIELD: &[u8] = b"Message-ID: <";
     let number = |offset: usize| {

@@ -1,4 +1,5 @@
-//! One node of three has a damaged file: it must name the file and repair itself from its peers.
+//! File damage on one of three nodes: the node must report the file and repair itself from its
+//! peers.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use super::{Fault, File};
 use crate::invariants::Judgement;
 use crate::node::eventually;
 
-/// Longer than the goal, so that a slow repair is measured and not only failed.
+/// Longer than the recovery target, so that a slow repair is still measured instead of timing out.
 const REPAIR_TIME: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(200);
 

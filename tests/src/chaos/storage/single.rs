@@ -1,4 +1,4 @@
-//! A single node has a damaged file: it must name the file, and lose nothing silently.
+//! File damage on a single node: the node must report the file and must not lose mail silently.
 
 use std::collections::{BTreeSet, HashSet};
 use std::path::Path;
@@ -17,9 +17,9 @@ use crate::node::{EarlyExit, eventually, program};
 use crate::{programs, test_message};
 
 const NODE: u8 = 0;
-/// A damaged page costs the rest of its 32 KiB block of the log, and the writes that span it.
+/// A damaged page loses the rest of its 32 KiB log block, and the writes that span that block.
 const MAX_LOST_BY_A_PAGE: usize = 25;
-/// How long rows may take from the queue to the accounting file.
+/// How long accounting rows may take to get from the queue into the file.
 const ROWS_TIME: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(stage: &mut Stage, file: File, fault: Fault) -> Result<Judgement> {
@@ -35,7 +35,7 @@ pub(super) async fn run(stage: &mut Stage, file: File, fault: Fault) -> Result<J
         ensure!(needs_salvage || lacks_blob, "the node exited: {}", stderr(&directory));
         check_refusal(stage, &damaged, status)?;
         let lists_losses = salvage(&directory, &damaged).await?;
-        // Nothing can tell what the missing part of a file held; the report names the file.
+        // The contents of a file's missing part cannot be known, so the report only names the file.
         let lacks_rows = is_cut && matches!(file, File::Log | File::Table);
         reported_loss = needs_salvage && (lists_losses || lacks_rows);
         // Results may be lost too, so any earlier delivery may be repeated.
@@ -56,7 +56,7 @@ pub(super) async fn run(stage: &mut Stage, file: File, fault: Fault) -> Result<J
     Ok(judgement)
 }
 
-/// Starts the node and waits until it finds the damage. Returns its status if it exits.
+/// Starts the node and waits until it detects the damage. Returns its exit status if it exits.
 async fn start(
     stage: &mut Stage,
     damaged: &Damaged,
@@ -79,9 +79,9 @@ fn stderr(directory: &Path) -> String {
 
 fn check_refusal(stage: &Stage, damaged: &Damaged, status: ExitStatus) -> Result<()> {
     let said = stderr(&stage.trial.cluster.member(NODE).directory);
-    ensure!(status.code() == Some(1), "the node ended with {status}: {said}");
+    ensure!(status.code() == Some(1), "the node exited with {status}: {said}");
     for expected in [&damaged.name, "--salvage"] {
-        ensure!(said.contains(expected), "the node does not name {expected}: {said}");
+        ensure!(said.contains(expected), "the node's error does not mention {expected}: {said}");
     }
     Ok(())
 }
@@ -96,20 +96,20 @@ async fn salvage(directory: &Path, damaged: &Damaged) -> Result<bool> {
     let has_copy = spool.any(|e| e.file_name().to_string_lossy().starts_with("store.damaged-"));
     ensure!(has_copy, "the salvage kept no copy of the store: {report}");
     ensure!(report.contains(&damaged.name), "the report does not name the file: {report}");
-    let (_, losses) = report.split_once("Known losses:").context("the report has no losses")?;
+    let (_, losses) = report.split_once("Known losses:").context("the report has no section on losses")?;
     Ok(!losses.trim_start().starts_with("none"))
 }
 
-/// Delivers the queue. With `is_lossy`, the accounting files may be damaged or written again, so
-/// the history has every recipient's row once, from wherever it can be read.
+/// Delivers the queue and returns the history. With `is_lossy`, the accounting files may be damaged
+/// or rewritten, so the history takes one row per recipient from any readable source.
 async fn deliver(stage: &mut Stage, earlier_rows: &[Row], is_lossy: bool) -> Result<History> {
-    // This fails when the pause itself has been lost, which does no harm.
+    // This fails if the pause itself was lost, which is harmless.
     let resumed = stage.resume().await;
     let cluster = &stage.trial.cluster;
     let is_empty = async || (cluster.queued().await.ok()? == 0).then_some(());
     eventually("an empty queue", is_empty).await.with_context(|| format!("resume: {resumed:?}"))?;
     if let Err(error) = cluster.ask(&["audit"]).await {
-        // With this message everything adds up, but a file has no good copy.
+        // This error means that the audit's totals match, but a file has no intact copy.
         ensure!(error.to_string().contains("damaged file(s) are not repaired"), error);
     }
     if !is_lossy {
@@ -123,7 +123,7 @@ async fn deliver(stage: &mut Stage, earlier_rows: &[Row], is_lossy: bool) -> Res
         delivered.is_subset(&rows.iter().map(|row| row.recipient).collect()).then_some(())
     })
     .await?;
-    // Bounce rows may still be on their way; a clean stop writes them.
+    // Bounce rows may still be pending; a clean shutdown writes them.
     stage.trial.cluster.terminate(NODE).await?;
     let rows = readable_rows(&directory, earlier_rows)?;
     Ok(History { rows, ..stage.trial.traffic(stage.sent.clone()) })
@@ -156,7 +156,8 @@ fn needless_bounces(
     Violation::about(Law::NothingLost, "bounced although their body was not damaged", &needless)
 }
 
-/// Checks the laws. After a reported loss, messages without a trace are counted and left out.
+/// Checks the invariants. After a reported loss, messages that left no trace are counted and
+/// excluded from the check.
 fn judge_survivors(mut history: History, reported_loss: bool) -> Judgement {
     let accepted = history.sent.len();
     if reported_loss {

@@ -1,7 +1,8 @@
-//! A node is stopped or killed while a snapshot is sent or installed.
+//! Interrupted snapshots: a node is stopped or killed while a snapshot is sent or installed.
 //!
-//! The receiver misses mail while it is down, and the others purge their logs. A proxy stalls the
-//! snapshot at a known byte, and slow syncs stretch its installation, so the signal hits its phase.
+//! The receiver misses mail while it is down, and the other nodes purge their logs. A proxy stalls
+//! the snapshot at a known byte, and slow fsyncs prolong its installation, so that the signal
+//! arrives in the intended phase.
 
 use std::time::Duration;
 
@@ -19,23 +20,24 @@ use crate::proxy::Way;
 use crate::shim::Control;
 use crate::test_message::{self, Kind};
 
-/// The mail in the snapshot. Log entries must be many, since a purge keeps the last 16.
+/// The number of messages in the snapshot. There must be many log entries, because a purge keeps
+/// the last 16.
 const MESSAGES: u32 = 120;
 const MESSAGE_BYTES: usize = 200_000;
 /// More than the connection for heartbeats carries, and less than a snapshot's first chunk.
 const BULK_BYTES: u64 = 256 << 10;
 /// Limits a proxy to 1 MiB in this time, so that a snapshot cannot complete before it is stalled.
 const THROTTLE: Duration = Duration::from_millis(50);
-/// Messages that a former leader has in its log, and nobody else.
+/// The messages that exist only in the former leader's log.
 const UNCOMMITTED: std::ops::Range<u32> = MESSAGES..MESSAGES + 5;
 const UNCOMMITTED_BYTES: usize = 600_000;
-/// What each sync takes while the snapshot is installed.
+/// The duration of each fsync while the snapshot is installed.
 const SLOW_SYNC: Duration = Duration::from_millis(400);
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Makes a node treat its disk as full, so that it purges all of its log that it can.
+/// Makes a node treat its disk as full, so that it purges as much of its log as it can.
 const DISK_FULL: &str = "spool-min-free-space 4000000000\n";
 
-/// Flushes that are so many seconds apart belong to different purges.
+/// Flushes at least this many seconds apart belong to different purges.
 const ROUNDS_APART_S: u32 = 8;
 const DAY_S: u32 = 24 * 3600;
 
@@ -50,33 +52,33 @@ pub enum Role {
     Sender,
     /// The follower that receives it.
     Receiver,
-    /// A receiver that led the group before, and has entries that were never committed.
+    /// A receiver that previously led the group and has uncommitted entries.
     FormerLeader,
 }
 
-/// How far the snapshot has come.
+/// The progress of the snapshot when the signal is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// Its head has arrived, and little or no data.
     Start,
-    /// Half of its data has arrived.
+    /// Half of the data has arrived.
     Transfer,
-    /// All of it has arrived, and the receiver installs it.
+    /// All data has arrived, and the receiver is installing it.
     Install,
-    /// The receiver has just installed it.
+    /// The receiver has just installed the snapshot.
     Done,
 }
 
-/// How the node ends.
+/// The signal that ends the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
-    /// SIGTERM.
+    /// A graceful stop with SIGTERM.
     Stop,
-    /// SIGKILL.
+    /// A crash, with SIGKILL.
     Kill,
 }
 
-/// Which node ends, when and how.
+/// Which node is interrupted, in which phase, and by which signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Interruption(pub Role, pub Phase, pub Signal);
 
@@ -88,7 +90,7 @@ impl Interruption {
         moments.flat_map(|(role, phase)| [Signal::Stop, Signal::Kill].map(|s| Self(role, phase, s)))
     }
 
-    /// Role, phase and signal, each as a part of a name and as words.
+    /// The role, phase and signal, each as a name component and as a description.
     const fn words(self) -> [(&'static str, &'static str); 3] {
         let role = match self.0 {
             Role::Sender => ("sender", "the sender"),
@@ -138,7 +140,7 @@ pub(super) async fn run(stage: &mut Stage, interruption: Interruption) -> Result
     Control::of(&cluster.member(receiver).directory)?.slow(Duration::ZERO)?;
     if signal == Signal::Stop {
         let status = cluster.wait_ended(node).await?;
-        ensure!(status.success(), "after SIGTERM the node ended with {status}");
+        ensure!(status.success(), "after SIGTERM the node exited with {status}");
     }
     cluster.set_way(Way::default())?;
 
@@ -152,7 +154,7 @@ pub(super) async fn run(stage: &mut Stage, interruption: Interruption) -> Result
     stage.deliver_from(receiver).await
 }
 
-/// Kills the node that is to get the snapshot, and returns it.
+/// Kills the node that will need the snapshot, and returns its number.
 async fn leave_behind(stage: &mut Stage, role: Role) -> Result<u8> {
     let cluster = &mut stage.trial.cluster;
     let leader = cluster.wait_leader("p0").await?;
@@ -165,11 +167,11 @@ async fn leave_behind(stage: &mut Stage, role: Role) -> Result<u8> {
     for id in UNCOMMITTED {
         clients.push(send_all_but_the_dot(cluster, leader, id).await?);
     }
-    // The proxies hold back what the leader replicates; the kills drop it.
+    // The proxies hold back the leader's replication traffic, and the kills then discard it.
     cluster.set_way(Way { stalled: true, ..Way::default() })?;
     for client in &mut clients {
         client.send(".").await?;
-        // Messages that arrive together would share one entry.
+        // Space the messages out, because those that arrive together would share one Raft entry.
         sleep(Duration::from_millis(40)).await;
     }
     // The next leader's first entry has no body, so one uncommitted entry would not be enough.
@@ -246,7 +248,7 @@ async fn restart_with(
     cluster.restart_all(&nodes).await
 }
 
-/// A snapshot of `p0` on its way to a node.
+/// A snapshot of `p0` that is being sent to a node.
 struct Transfer {
     receiver: u8,
     /// The length of each node's log before the receiver started.
@@ -282,7 +284,7 @@ impl Transfer {
         Ok(leader)
     }
 
-    /// Lets a stalled snapshot go on until `phase`.
+    /// Lets a stalled snapshot continue until it reaches `phase`.
     async fn advance(&self, cluster: &Cluster, phase: Phase) -> Result<()> {
         let line = match phase {
             Phase::Start | Phase::Transfer => return Ok(()),
@@ -310,6 +312,6 @@ impl Transfer {
                 sleep(Duration::from_millis(2)).await;
             }
         };
-        timeout(PATIENCE, logged).await.with_context(|| format!("waited for `{line}`"))
+        timeout(PATIENCE, logged).await.with_context(|| format!("timed out waiting for `{line}`"))
     }
 }

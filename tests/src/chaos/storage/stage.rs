@@ -1,4 +1,4 @@
-//! What all cells share: nodes with a paused queue, and the checks after a repair.
+//! The fixture that all cells share: nodes with a paused queue, and the checks after a repair.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -18,24 +18,24 @@ use crate::place::Place;
 use crate::shim::Shim;
 use crate::test_run::{Setting, Target, Trial};
 
-/// Mail to this domain waits until the fault is over.
+/// Mail to this domain stays queued until the fault is over.
 pub(super) const QUEUED_DOMAIN: &str = "queued.example";
 /// Mail to this domain is delivered at once, and fills the accounting file.
 const DELIVERED_DOMAIN: &str = "delivered.example";
 const QUEUES: &str = "queued.example/*";
 /// Bodies below 1 KiB are stored in tables, the others in blob files.
 const SIZES: [usize; 3] = [200, 2_000, 20_000];
-/// The time for delivering a queue, and what each message adds to it.
+/// The timeout for delivering a queue: this base plus an amount per message.
 const DELIVERY_TIME: Duration = Duration::from_secs(60);
 const TIME_PER_MESSAGE: Duration = Duration::from_millis(10);
 
-/// The nodes of a cell, and the mail that they were given.
+/// The nodes of a cell and the mail submitted to them.
 pub(super) struct Stage {
     pub(super) trial: Trial,
     pub(super) sent: Vec<Sent>,
     /// See [`crate::chaos::Outcome::recovery`].
     pub(super) recovery: Option<Duration>,
-    /// The numbers of the messages that wait.
+    /// The numbers of the queued messages.
     queued: BTreeSet<u32>,
     seed: u64,
 }
@@ -60,7 +60,7 @@ impl Stage {
         };
         let trial = Trial::start(setting).await?;
         if matches!(cell, Cell::Single(..)) {
-            // A node has identity files only after it has founded a cluster.
+            // A node has identity files only after it has bootstrapped a cluster.
             trial.cluster.ask(&["cluster", "init"]).await?;
         }
         trial.cluster.ask(&["pause", "queue", QUEUES]).await?;
@@ -106,8 +106,8 @@ impl Stage {
         Ok(())
     }
 
-    /// Ends a node and damages one of its files. Only a killed node has mail in its log, and only a
-    /// stopped one is sure to have it in tables and blob files.
+    /// Stops a node and damages one of its files. Only a killed node still has mail in its
+    /// write-ahead log, and only a cleanly stopped one is sure to have it in table and blob files.
     pub(super) async fn damage(&mut self, node: u8, file: File, fault: Fault) -> Result<Damaged> {
         if file == File::Log {
             self.trial.kill(node).await?;
@@ -115,7 +115,7 @@ impl Stage {
             self.trial.cluster.terminate(node).await?;
         }
         let directory = &self.trial.cluster.member(node).directory;
-        // A fixed port, because the node may open its listeners again during the repair.
+        // Use a fixed port, because the node may reopen its listeners during the repair.
         let health = self.trial.cluster.place.free_port(node)?;
         let config = std::fs::read_to_string(directory.join("config"))?;
         std::fs::write(directory.join("config"), format!("{config}health-listener {health}\n"))?;
@@ -148,7 +148,7 @@ impl Stage {
         .await
     }
 
-    /// Lets the queued mail go.
+    /// Resumes delivery of the queued mail.
     pub(super) async fn resume(&self) -> Result<()> {
         self.trial.cluster.ask(&["resume", "queue", QUEUES]).await.map(drop)
     }
@@ -160,8 +160,8 @@ impl Stage {
         Ok(())
     }
 
-    /// Proves that the replicas of `repaired` are good: another node is killed, so that nothing
-    /// commits without `repaired`, which then leads every partition and delivers the queue.
+    /// Verifies the replicas on `repaired`. Another node is killed, so that nothing can commit
+    /// without `repaired`, which then leads every partition and delivers the queue.
     pub(super) async fn deliver_from(&mut self, repaired: u8) -> Result<Judgement> {
         let known = self.trial.cluster.damage_reports(repaired).len();
         let other = (repaired + 1) % 3;
