@@ -1,11 +1,13 @@
-//! Accounting: fields and columns, the outbox streamer, the collector and its CSV files.
+//! Accounting: record fields and columns, the outbox streamer, and the collector with its CSV
+//! files.
 //!
-//! On every node a streamer sends the rows of the partitions that it leads to the collector, the
-//! leader of the accounting group. The collector puts them into the group's log; each replica
-//! applies the log to its own files. A row is acknowledged when it is committed and applied, and
-//! its partition then drops it: one row per event, through any crash.
+//! Every node runs a streamer that sends the accounting rows of the partitions it leads to the
+//! collector, which is the leader of the accounting Raft group. The collector appends the rows to
+//! that group's log, and each replica applies the log to its own files. A row is acknowledged once
+//! it is committed and applied; its partition then drops it. Each event thus produces exactly one
+//! row, even across crashes.
 //!
-//! What a row says is not decided here: records come finished from ingress and delivery.
+//! This module does not decide the content of a row: ingress and delivery supply complete records.
 
 mod collector;
 mod export;
@@ -54,25 +56,26 @@ pub use self::streamer::{Connect, Lag, NoCollector};
 use self::streamer::{Progress, Streamer};
 use self::wire::accounting_collector_client::AccountingCollectorClient;
 
-/// Bytes of one message between nodes: a batch, and a row that is as long as a row can be.
+/// Maximum size of a gRPC message between nodes: room for a batch plus one row of maximum length.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
-/// How long the collector may take to begin new files.
+/// How long to wait for the collector to rotate files.
 const ROTATE_TIMEOUT: Duration = Duration::from_secs(15);
-/// How often a drain looks whether the outboxes are empty.
+/// How often `drain` checks whether the outboxes are empty.
 const DRAIN_POLL: Duration = Duration::from_millis(20);
-/// Waiting rows of a partition are counted up to this number.
+/// Maximum number of pending rows that are counted per partition.
 const WAITING_MAX: usize = 1000;
 
-/// What exists before the queue does: the accounting group's machine belongs to the queue, and is
-/// known here.
+/// The part of accounting that is created before the queue. The queue owns the state machine of the
+/// accounting group; this type creates that state machine and shares its state.
 pub struct Foundation {
     place: Place,
     board: Arc<Board>,
 }
 
 impl Foundation {
-    /// `base`: where relative paths of accounting files begin. `state`: a directory of this node,
-    /// beside its store, for the record of what the files hold; lost with the store or not at all.
+    /// Creates the setup. Relative paths of accounting files are resolved against `base`. `state`
+    /// is this node's directory for the checkpoint, which records what the files contain. It must
+    /// be next to the store, so that the two are lost together or not at all.
     #[must_use]
     pub fn new(base: PathBuf, state: PathBuf) -> Self {
         let integrity = Integrity::new(base.clone(), DamageLog::default(), false);
@@ -80,22 +83,23 @@ impl Foundation {
         Self { place: Place { base, ledger: state }, board }
     }
 
-    /// Reports damaged files to `damage`. A member of a cluster (`is_member`) waits for good copies
-    /// of them; another node reports them as lost. To be called before [`Self::machine`].
+    /// Reports damaged files to `damage`. A cluster member (`is_member`) waits for good copies from
+    /// other replicas; a standalone node reports the files as lost. Call this before
+    /// [`Self::machine`].
     #[must_use]
     pub fn reporting_to(self, damage: DamageLog, is_member: bool) -> Self {
         let integrity = Integrity::new(self.place.base.clone(), damage, is_member);
         Self { board: Board::new(self.board.proposer, integrity), ..self }
     }
 
-    /// The machine of [`GroupId::ACCOUNTING`]. One at a time may be in use.
+    /// Creates the state machine of [`GroupId::ACCOUNTING`]. Only one may be in use at a time.
     #[must_use]
     pub fn machine(&self) -> CollectorMachine {
         CollectorMachine::new(self.place.clone(), Arc::clone(&self.board))
     }
 }
 
-/// Accounting of this node while it runs.
+/// The running accounting subsystem of this node.
 pub struct Accounting {
     board: Arc<Board>,
     outbox: Arc<dyn Outbox>,
@@ -104,42 +108,44 @@ pub struct Accounting {
     progress: Arc<Mutex<Progress>>,
     service: CollectorService,
     webhooks: Arc<Webhooks>,
-    /// Where relative paths of accounting files begin.
+    /// Base directory for relative paths of accounting files.
     base: PathBuf,
-    /// One search at a time.
+    /// Allows only one search at a time.
     searching: tokio::sync::Mutex<()>,
     stopping: watch::Sender<bool>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// How accounting stands on this node.
+/// The accounting status of this node.
 #[derive(Clone, Debug)]
 pub struct AccountingStatus {
-    /// This node is the collector.
+    /// Whether this node is the collector.
     pub is_collector: bool,
-    /// Per partition that this node leads, how far its rows have got.
+    /// Streaming progress of each partition that this node leads.
     pub lags: HashMap<GroupId, Lag>,
-    /// Rows that wait in these partitions; counted up to 1000 in each.
+    /// Number of rows pending in the partitions that this node leads, counted up to 1000 per
+    /// partition.
     pub waiting_rows: usize,
-    /// The last entry of the accounting group that is in the files of this node.
+    /// Index of the last accounting log entry that has been written to this node's files.
     pub applied: u64,
-    /// When the collector made that entry.
+    /// When the collector created the last applied entry.
     pub applied_at: Option<Timestamp>,
     /// The accounting files of this node.
     pub files: Vec<FileFigures>,
-    /// By the configured path of a file how posting it goes, where this node posts.
+    /// Statistics of the webhooks that this node posts to, keyed by the configured path of the
+    /// file.
     pub posts: HashMap<String, PostFigures>,
-    /// Why files cannot be written, or rows do not reach the collector.
+    /// The current error, if files cannot be written or rows cannot reach the collector.
     pub error: Option<String>,
 }
 
-/// Why files were not rotated.
+/// An error from rotating accounting files.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RotateError {
     /// No accounting file is configured under this name.
     #[error("{0}")]
     Unknown(String),
-    /// The collector cannot be reached or does not answer.
+    /// The collector is unreachable or does not respond.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -208,16 +214,16 @@ impl Accounting {
         }
     }
 
-    /// Lets another replica lead the accounting group while this node, `me`, cannot write its
-    /// files. To be called once, on the runtime.
+    /// Starts the task that transfers leadership of the accounting group to another replica when
+    /// this node (`me`) cannot write its files. Call it once, inside the Tokio runtime.
     pub fn give_way(&self, me: NodeId, groups: Arc<dyn Groups>) {
         let stopping = self.stopping.subscribe();
         let task = GiveWay { board: Arc::clone(&self.board), groups, me, stopping };
         self.tasks.lock().push(tokio::spawn(task.run()));
     }
 
-    /// Starts to verify this node's files in the background, and to repair damaged ones from other
-    /// replicas. To be called once, on the runtime.
+    /// Starts verifying this node's files in the background and repairing damaged ones from other
+    /// replicas. Call it once, inside the Tokio runtime.
     pub fn scrub(&self, meta: Arc<dyn Meta>, peers: Arc<dyn Peers>) {
         let verifier = Verifier {
             integrity: Arc::clone(&self.board.integrity),
@@ -232,19 +238,20 @@ impl Accounting {
         AccountingFilesServer::new(FileService { board: Arc::clone(&self.board) })
     }
 
-    /// The gRPC service, for the server that other nodes reach.
+    /// The collector's gRPC service, to be added to the server that other nodes connect to.
     #[must_use]
     pub fn service(&self) -> AccountingCollectorServer<CollectorService> {
         AccountingCollectorServer::new(self.service.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// Finishes the files configured as `file`, or all: the next row begins a new one. Gives the
-    /// names of the finished files; a file without rows is not begun and not finished.
+    /// Rotates the accounting file configured as `file`, or all files if it is `None`; the next row
+    /// starts a new file. Returns the names of the files that were closed. A file is only created
+    /// for its first row, so there are no empty files to close.
     ///
     /// # Errors
     ///
-    /// When no such file is configured, or the collector does not answer.
+    /// Fails if no such file is configured or the collector does not respond.
     pub async fn rotate(&self, file: Option<&str>) -> Result<Vec<String>, RotateError> {
         let unavailable = |e: NoCollector| RotateError::Unavailable(e.0);
         let channel = self.connect.collector().await.map_err(unavailable)?;
@@ -261,13 +268,14 @@ impl Accounting {
         }
     }
 
-    /// How far the group has the rows of each partition, as it is applied here.
+    /// The high-water mark of each partition: the position of its last row that this replica has
+    /// applied.
     #[must_use]
     pub fn marks(&self) -> BTreeMap<GroupId, OutboxPosition> {
         self.board.standing().marks.into_iter().collect()
     }
 
-    /// How accounting stands.
+    /// Returns the current accounting status of this node.
     pub async fn status(&self) -> AccountingStatus {
         let mut waiting_rows = 0;
         for group in self.outbox.led() {
@@ -288,7 +296,8 @@ impl Accounting {
         }
     }
 
-    /// Rows about a message in the files of this node, within bounds.
+    /// Searches this node's accounting files for rows about a message. The bytes read and the rows
+    /// returned are limited.
     pub async fn find(&self, id: MessageId) -> Found {
         let _one_at_a_time = self.searching.lock().await;
         let layout = self.board.standing().layout;
@@ -302,8 +311,8 @@ impl Accounting {
         searching.await.unwrap_or_default()
     }
 
-    /// Waits until every row of the partitions that this node leads is in the files. The caller
-    /// says how long that may take.
+    /// Waits until all rows of the partitions that this node leads have been written to the files.
+    /// The caller is responsible for a timeout.
     pub async fn drain(&self) {
         let mut poll = interval(DRAIN_POLL);
         poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -320,41 +329,44 @@ impl Accounting {
         }
     }
 
-    /// Why this node cannot write its files now. A leader of the accounting group that says so
-    /// holds up the rows of all nodes: another replica should lead.
+    /// The error that currently prevents this node from writing its files, if any. If the leader of
+    /// the accounting group has such an error, it blocks the rows of all nodes, so another replica
+    /// should lead.
     #[must_use]
     pub fn hindrance(&self) -> Option<String> {
         self.board.error()
     }
 
-    /// Ends streams, tasks and pipes, and any waiting for files that cannot be written.
+    /// Stops streams, tasks and pipes, and aborts any retries of failed file writes.
     pub async fn stop(&self) {
         self.board.stop();
         self.stopping.send_replace(true);
         let tasks = std::mem::take(&mut *self.tasks.lock());
         for task in tasks {
-            // A task that panicked has ended too.
+            // A panic is ignored: that task has stopped as well.
             let _ = task.await;
         }
     }
 }
 
-/// Why the node at the other end of `channel` cannot write its files now, if it cannot.
+/// Asks the node at the other end of `channel` for the error that prevents it from writing its
+/// accounting files, if any.
 ///
 /// # Errors
 ///
-/// When it does not answer.
+/// Fails if the node does not respond.
 pub async fn hindrance_of(channel: Channel) -> Result<Option<String>, String> {
     let mut client = AccountingCollectorClient::new(channel);
     match client.hindrance(wire::HindranceRequest {}).await {
         Ok(reply) => Ok(Some(reply.into_inner().reason).filter(|reason| !reason.is_empty())),
-        // A version that cannot be asked.
+        // The node runs an older version without this RPC.
         Err(status) if status.code() == Code::Unimplemented => Ok(None),
         Err(status) => Err(status.message().to_owned()),
     }
 }
 
-/// Describes the configured accounting files anew only when the configuration has changed.
+/// Returns a layout source that rebuilds the layout of the accounting files only when the
+/// configuration has changed.
 fn configured(config: Arc<ArcSwap<Config>>) -> LayoutSource {
     let first = config.load_full();
     let described = Arc::new(layout::describe(&first.acct_files));

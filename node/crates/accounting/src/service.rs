@@ -1,4 +1,4 @@
-//! The gRPC side of the collector: one stream per sending node.
+//! The collector's gRPC service, with one stream per sending node.
 
 use std::sync::Arc;
 
@@ -18,22 +18,23 @@ use crate::collector::task::{Ask, not_collector, stands};
 use crate::wire;
 pub use crate::wire::accounting_collector_server::AccountingCollectorServer;
 
-/// Batches of one sender that may wait for their answer.
+/// Maximum number of batches per sender that may await a response.
 const IN_FLIGHT: usize = 64;
-/// Rows of one batch.
+/// Maximum number of rows in a batch.
 const BATCH_ROWS_MAX: usize = 4096;
-/// Bytes of one batch. The rest of an entry is room for the batches before it, and the layout.
+/// Maximum size of a batch. The rest of a log entry is reserved for preceding batches and the
+/// layout.
 const BATCH_BYTES_MAX: usize = MAX_ENTRY_BYTES / 2;
-/// Bytes of the name of a file to rotate.
+/// Maximum length of the file name in a rotate request.
 const NAME_BYTES_MAX: usize = 4096;
 
-/// Implements the service.
+/// The implementation of the collector's gRPC service.
 #[derive(Clone)]
 pub struct CollectorService {
     pub(crate) board: Arc<Board>,
     pub(crate) propose: Arc<dyn Propose>,
     pub(crate) asks: mpsc::Sender<Ask>,
-    /// Becomes true when the node stops: streams end.
+    /// Becomes true when the node stops, which closes all streams.
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
@@ -62,7 +63,7 @@ impl wire::accounting_collector_server::AccountingCollector for CollectorService
         request: Request<wire::Rotate>,
     ) -> Result<Response<wire::Rotated>, Status> {
         if request.get_ref().file.len() > NAME_BYTES_MAX {
-            let text = format!("the name of an accounting file has at most {NAME_BYTES_MAX} bytes");
+            let text = format!("the name of an accounting file must not exceed {NAME_BYTES_MAX} bytes");
             return Err(Status::invalid_argument(text));
         }
         let (answer, answered) = oneshot::channel();
@@ -81,8 +82,9 @@ impl wire::accounting_collector_server::AccountingCollector for CollectorService
 }
 
 impl CollectorService {
-    /// Reads one stream. Each answer takes its place in the order before it is known; when there
-    /// are too many of them, the sender waits.
+    /// Reads the requests of one stream. A slot is queued for each response before its result is
+    /// known, which keeps responses in order and applies backpressure to the sender when too many
+    /// are pending.
     async fn read(
         mut self,
         mut requests: Streaming<wire::CollectRequest>,
@@ -102,7 +104,7 @@ impl CollectorService {
             }
             match self.asked(request) {
                 Asked::Answered(response) => {
-                    // The stream has gone when nobody listens.
+                    // Sending fails only if the stream has been closed.
                     let _ = answer.send(response);
                 }
                 Asked::Batch(batch) => {
@@ -137,14 +139,14 @@ enum Asked {
     Batch(wire::Batch),
 }
 
-/// Why a batch must not reach the log.
+/// Validates a batch. Returns the reason if it must not be appended to the log.
 fn refusal(batch: &wire::Batch) -> Option<&'static str> {
     let mut last = wire::position(batch.previous);
     if batch.rows.is_empty() || batch.rows.len() > BATCH_ROWS_MAX {
-        return Some("a batch has 1 to 4096 rows");
+        return Some("a batch must have 1 to 4096 rows");
     }
     if batch.encoded_len() > BATCH_BYTES_MAX {
-        return Some("a batch has at most 8 MiB");
+        return Some("a batch must not exceed 8 MiB");
     }
     if !wire::partition(batch.partition).is_partition() {
         return Some("not a partition of the queue");

@@ -1,14 +1,14 @@
-//! The task that sends the rows of this node's partitions to the collector.
+//! The streamer: the task that sends the rows of this node's partitions to the collector.
 //!
-//! A stream begins with a question per partition; the answer says from where to send. Batches go
-//! out ahead of their answers, up to a window. An answer acknowledges rows, which the partition
-//! then drops, or sends the streamer back. When the stream breaks, the next one asks again: what
-//! the collector had stored is not sent twice, and what it had not is. A stream also ends when
-//! another node has become the collector, or when this one answers nothing: the old one may be
-//! cut off from the rest and not know it.
+//! A stream starts by querying the collector's high-water mark for each partition. Batches are then
+//! pipelined within a sliding window. A response either acknowledges rows, which the partition then
+//! drops, or makes the streamer rewind. When a stream breaks, the next one queries the marks again,
+//! so exactly the rows that the collector has not stored are resent. A stream also ends when
+//! another node becomes the collector or the current one stops responding, because an old collector
+//! may be partitioned from the cluster without knowing it.
 //!
-//! Two nodes may stream the same partition for a moment, when one has not heard that it leads no
-//! more. Both send the same committed rows, and the collector takes each once.
+//! Two nodes may briefly stream the same partition, if one has not yet learned that it lost
+//! leadership. Both send the same committed rows, and the collector accepts each row once.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -34,31 +34,32 @@ use tracing::warn;
 use crate::wire;
 use crate::wire::accounting_collector_client::AccountingCollectorClient;
 
-/// Rows of one batch.
+/// Maximum number of rows in a batch.
 const BATCH_ROWS: usize = 256;
-/// Bytes of one batch, which may go beyond by one row.
+/// Byte limit of a batch, which may be exceeded by one row.
 const BATCH_BYTES: usize = OUTBOX_PAGE_BYTES;
-/// Rows of one partition on their way.
+/// Maximum number of rows in flight per partition.
 const WINDOW_ROWS: usize = 2048;
-/// Batches of one partition on their way: few enough that answers never fill the connection.
+/// Maximum number of batches in flight per partition; low enough that responses never fill the
+/// connection.
 const WINDOW_BATCHES: usize = 16;
-/// Requests between this task and the connection.
+/// Capacity of the request channel between this task and the connection.
 const REQUESTS: usize = 64;
-/// Rows gather for so long before they are looked for again: each look reads every partition, and
-/// each batch becomes an entry of the accounting group.
+/// How long rows accumulate before the outboxes are read again. Each pass reads every partition,
+/// and each batch becomes a log entry of the accounting group.
 const GATHER: Duration = Duration::from_millis(200);
-/// How often acknowledged rows are dropped, and new partitions are looked for.
+/// How often acknowledged rows are dropped and newly led partitions are picked up.
 const TICK: Duration = Duration::from_millis(250);
-/// Acknowledged rows that are dropped at once.
+/// Number of acknowledged rows at which they are dropped without waiting for the next tick.
 const ACKNOWLEDGE_ROWS: usize = 1000;
-/// A partition without a majority must not hold up the others.
+/// Timeout for dropping acknowledged rows: a partition without a quorum must not block the others.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A collector that answers nothing for this long is left.
+/// The stream is abandoned if the collector does not respond for this long.
 const SILENCE: Duration = Duration::from_secs(10);
 const BACKOFF_FIRST: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
-/// A collector that is back before pauses get longer than this is not worth a line: it comes up
-/// with the node, or is just changing.
+/// Connection errors are logged only once the backoff exceeds this. Shorter outages are normal at
+/// startup and during a change of collector.
 const BACKOFF_QUIET: Duration = Duration::from_secs(1);
 
 /// The collector is not known or not reachable.
@@ -68,27 +69,27 @@ pub struct NoCollector(pub String);
 
 /// Finds the collector.
 pub trait Connect: Send + Sync + 'static {
-    /// The node that leads the accounting group, as far as it is known now.
+    /// The node currently believed to lead the accounting group.
     fn leader(&self) -> Option<NodeId>;
 
     /// A channel to the node that leads the accounting group now.
     fn collector(&self) -> BoxFuture<'_, Result<Channel, NoCollector>>;
 }
 
-/// How far a partition has been sent, for operators.
+/// The streaming progress of a partition, as shown to operators.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lag {
-    /// Rows up to this one are on stable storage at the collector.
+    /// Rows up to this position are on stable storage at the collector.
     pub acknowledged: OutboxPosition,
-    /// Rows sent after it.
+    /// Number of rows sent but not yet acknowledged.
     pub in_flight: usize,
 }
 
-/// What the streamer shows.
+/// The status that the streamer publishes.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     pub lags: HashMap<GroupId, Lag>,
-    /// Why rows do not flow now.
+    /// The error that currently prevents rows from being sent.
     pub error: Option<String>,
 }
 
@@ -100,29 +101,30 @@ pub(crate) struct Streamer {
     pub stopping: watch::Receiver<bool>,
 }
 
-/// One partition in one stream.
+/// The state of one partition within a stream.
 #[derive(Debug)]
 struct Lane {
     step: Step,
-    /// There may be rows that were not sent.
+    /// Whether the outbox may contain unsent rows.
     has_more: bool,
-    /// Number of rows of each batch without an answer, oldest first.
+    /// The row count of each unacknowledged batch, oldest first.
     in_flight: VecDeque<usize>,
     acknowledged: OutboxPosition,
-    /// The collector has rows that the partition has not dropped yet; their number.
+    /// Number of acknowledged rows that the partition has not dropped yet.
     to_drop: usize,
-    /// The partition has been asked to drop rows.
+    /// Whether a request to drop rows is in progress.
     is_dropping: bool,
 }
 
-/// What a lane does.
+/// The phase of a partition's stream.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// The collector was asked where it stands.
+    /// Waiting for the collector to report its high-water mark.
     Asking,
-    /// Rows up to here have been sent.
+    /// Rows up to this position have been sent.
     Sending(OutboxPosition),
-    /// A batch was refused, and so will be those after it: all answers are waited for.
+    /// A batch was rejected, and those after it will be too. Sending resumes once all responses
+    /// have arrived.
     Rewinding,
 }
 
@@ -138,7 +140,7 @@ impl Lane {
         }
     }
 
-    /// An answer is due.
+    /// Whether a response is outstanding.
     fn waits(&self) -> bool {
         matches!(self.step, Step::Asking) || !self.in_flight.is_empty()
     }
@@ -147,7 +149,7 @@ impl Lane {
         self.in_flight.iter().sum()
     }
 
-    /// From where the next batch is sent, if one may be sent now.
+    /// The position from which to send the next batch, if one may be sent now.
     fn ready(&self) -> Option<OutboxPosition> {
         let open = self.in_flight.len() < WINDOW_BATCHES && self.rows_in_flight() < WINDOW_ROWS;
         match self.step {
@@ -156,12 +158,12 @@ impl Lane {
         }
     }
 
-    /// An answer: rows up to `upto` are stored.
+    /// Handles a response, which says that rows up to `upto` are stored.
     fn answered(&mut self, upto: OutboxPosition, rewind: bool) {
         match self.step {
             Step::Asking => {
                 self.step = Step::Sending(upto);
-                // Rows that an earlier stream delivered may still be there.
+                // The outbox may still hold rows that an earlier stream delivered.
                 self.to_drop = usize::from(upto > OutboxPosition::default());
             }
             Step::Sending(_) | Step::Rewinding => {
@@ -207,13 +209,13 @@ impl Streamer {
     fn show_error(&self, ended: &NoCollector) {
         let mut progress = self.progress.lock();
         if progress.error.as_deref() != Some(ended.0.as_str()) {
-            warn!("Accounting rows wait: {ended}.");
+            warn!("cannot send accounting rows to the collector, will retry: {ended}");
             progress.error = Some(ended.0.clone());
         }
         progress.lags.clear();
     }
 
-    /// One stream, until it breaks.
+    /// Runs one stream until it breaks, and returns the reason.
     async fn stream(&mut self, answered: &mut bool) -> NoCollector {
         let collector = self.connect.leader();
         match self.open().await {
@@ -252,7 +254,7 @@ impl Streamer {
 }
 
 fn broken(status: &Status) -> NoCollector {
-    NoCollector(format!("the collector answers: {}", status.message()))
+    NoCollector(format!("the collector returned an error: {}", status.message()))
 }
 
 fn silent() -> NoCollector {
@@ -263,25 +265,25 @@ fn silent() -> NoCollector {
 struct Session {
     outbox: Arc<dyn Outbox>,
     connect: Arc<dyn Connect>,
-    /// Where the stream leads.
+    /// The node to which the stream is connected.
     collector: Option<NodeId>,
     progress: Arc<Mutex<Progress>>,
     requests: mpsc::Sender<wire::CollectRequest>,
     lanes: HashMap<GroupId, Lane>,
-    /// Partitions that drop acknowledged rows, each on its own: one without a majority must not
-    /// hold up the others.
+    /// Pending requests to drop acknowledged rows. They run concurrently, so that a partition
+    /// without a quorum does not block the others.
     drops: FuturesUnordered<BoxFuture<'static, Dropped>>,
-    /// When the last answer came, or none was due.
+    /// When the last response arrived, or the last time that none was outstanding.
     heard: Instant,
 }
 
-/// A partition has dropped this number of rows, or it has not.
+/// The result of dropping acknowledged rows: their number, or `None` if it failed.
 struct Dropped {
     group: GroupId,
     rows: Option<usize>,
 }
 
-/// What woke the session.
+/// The event that woke the session.
 enum Event {
     Response(Result<Option<wire::CollectResponse>, Status>),
     Dropped(Dropped),
@@ -298,7 +300,7 @@ impl Session {
         let outbox = Arc::clone(&self.outbox);
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // A change while nobody asks is remembered.
+        // A change that occurs while this future is not being polled is not lost.
         let mut changed = outbox.changed();
         loop {
             if let Err(gone) = self.send().await {
@@ -336,14 +338,15 @@ impl Session {
                 Event::Response(Ok(None)) => return NoCollector("the stream has ended".into()),
                 Event::Response(Err(status)) => return broken(&status),
             }
-            // Answers that are there already: one look at the outboxes for all of them.
+            // Process all responses that have already arrived, so that the outboxes are read only
+            // once for them.
             while let Some(Ok(Some(response))) = responses.message().now_or_never() {
                 self.take(&response);
             }
         }
     }
 
-    /// Why the stream should not go on, if so.
+    /// Returns the reason to abandon the stream, if there is one.
     fn leave(&mut self) -> Option<NoCollector> {
         if let Some(leader) = self.connect.leader()
             && self.collector != Some(leader)
@@ -356,7 +359,7 @@ impl Session {
         (self.heard.elapsed() >= SILENCE).then(silent)
     }
 
-    /// Follows leadership, and sends what the windows allow.
+    /// Tracks which partitions this node leads, and sends as many rows as the windows allow.
     async fn send(&mut self) -> Result<(), NoCollector> {
         let led = self.outbox.led();
         self.lanes.retain(|group, _| led.contains(group));
@@ -376,7 +379,8 @@ impl Session {
             let rows = self.outbox.rows(group, sent, BATCH_ROWS).await;
             let batch = batch(group, sent, &rows);
             let Some(lane) = self.lanes.get_mut(&group) else { break };
-            // The outbox counts its keys, too, so a page that it cut has somewhat fewer bytes.
+            // The outbox's page limit includes its keys, so the records of a full page total
+            // somewhat less than the limit.
             let bytes: usize = rows.iter().map(|row| row.record.len()).sum();
             lane.has_more = rows.len() == BATCH_ROWS || bytes >= BATCH_BYTES / 2;
             let Some(last) = batch.rows.last().map(|row| row.position) else { break };
@@ -395,7 +399,7 @@ impl Session {
         self.requests.send(request).await.map_err(|_| NoCollector("the stream has ended".into()))
     }
 
-    /// Takes an answer; gives the rows that the partition may drop now.
+    /// Handles a response. Returns the number of rows that the partition may now drop.
     fn take(&mut self, response: &wire::CollectResponse) -> usize {
         self.heard = monotonic();
         let group = wire::partition(response.partition);
@@ -404,7 +408,8 @@ impl Session {
         lane.to_drop
     }
 
-    /// Lets partitions drop what the collector has; also rows that an earlier leader sent.
+    /// Asks the partitions to drop the rows that the collector has stored, including those sent by
+    /// an earlier leader.
     fn drop_acknowledged(&mut self) {
         for (group, lane) in &mut self.lanes {
             if lane.to_drop == 0 || lane.is_dropping {
@@ -423,7 +428,7 @@ impl Session {
     fn dropped(&mut self, dropped: &Dropped) {
         if let Some(lane) = self.lanes.get_mut(&dropped.group) {
             lane.is_dropping = false;
-            // When it failed, the next tick or the next leader drops them.
+            // After a failure, the next tick or the next leader drops the rows.
             lane.to_drop = lane.to_drop.saturating_sub(dropped.rows.unwrap_or(0));
         }
     }
@@ -474,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_batch_sends_the_lane_back_when_all_are_answered() {
+    fn rejected_batch_rewinds_the_partition_after_all_responses() {
         let at = |index| OutboxPosition { index, n: 0 };
         let mut lane = Lane::asking();
         lane.answered(at(5), false);
@@ -482,7 +487,7 @@ mod tests {
         lane.in_flight.extend([10, 10]);
         lane.step = Step::Sending(at(7));
         lane.answered(at(5), true);
-        assert_eq!(lane.ready(), None, "the second one will be refused too");
+        assert_eq!(lane.ready(), None, "the second batch will be rejected too");
         lane.answered(at(5), true);
         assert_eq!(lane.ready(), Some(at(5)));
     }

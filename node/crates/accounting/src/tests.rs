@@ -85,19 +85,19 @@ impl Outbox for Rows {
     }
 }
 
-/// The accounting group with one replica.
+/// A fake accounting group with a single replica.
 struct Group {
     replica: Mutex<(CollectorMachine, Memory, u64)>,
     log: Mutex<Vec<Bytes>>,
     leads: AtomicBool,
-    /// Without a majority nothing is committed, and the leader does not know why.
+    /// Simulates a lost quorum: proposals never complete, and the leader gets no error.
     hangs: AtomicBool,
-    /// Every so many proposals the entry is committed and the answer says that it was not.
+    /// If nonzero, every nth proposal is committed but reported as failed.
     loses_answers: AtomicU64,
 }
 
 impl Group {
-    /// Applies what `other` has committed.
+    /// Applies the entries that `other` has committed.
     fn follow(&self, other: &Self) {
         let log = other.log.lock().clone();
         let mut replica = self.replica.lock();
@@ -137,7 +137,7 @@ impl Propose for Group {
     }
 }
 
-/// Where the collector is, and which node it is.
+/// The collector's socket address and node ID.
 struct Address(Mutex<Option<SocketAddr>>, AtomicU64);
 
 impl Connect for Address {
@@ -156,16 +156,16 @@ impl Connect for Address {
     }
 }
 
-/// For files that nobody posts.
+/// A webhook client for tests that configure no webhook.
 pub(crate) struct NoServers;
 
 impl WebServers for NoServers {
     fn post<'a>(&'a self, path: &'a str, _: Batch) -> BoxFuture<'a, Result<Answer, String>> {
-        async move { Err(format!("nobody wants {path}")) }.boxed()
+        async move { Err(format!("no webhook is configured for {path}")) }.boxed()
     }
 }
 
-/// Serves the collector at a free port.
+/// Serves the collector on an ephemeral port.
 async fn serve(
     accounting: &Accounting,
     address: &Address,
@@ -227,10 +227,10 @@ impl Node {
 
     async fn drained(&self) {
         let drained = timeout(LONG, self.accounting.drain()).await;
-        assert!(drained.is_ok(), "rows are left: {:?}", self.accounting.status().await);
+        assert!(drained.is_ok(), "rows are still pending: {:?}", self.accounting.status().await);
     }
 
-    /// Recipients in all files, in order of the files.
+    /// The recipients in all files, ordered by file name.
     fn written(&self) -> Vec<String> {
         written(self.directory.path())
     }
@@ -264,7 +264,7 @@ fn partition(n: u32) -> GroupId {
     GroupId::partition(n)
 }
 
-/// All rows of events `1..=events`, of these partitions.
+/// The expected rows for events `1..=events` in each of the first `partitions` partitions.
 fn all(partitions: u32, events: u64, count: u16) -> Vec<String> {
     let mut rows = Vec::new();
     for p in 0..partitions {
@@ -301,7 +301,7 @@ async fn rows_flow_from_the_outboxes_to_the_files() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lost_answers_and_lost_leadership_repeat_nothing() {
+async fn lost_responses_and_lost_leadership_cause_no_duplicate_rows() {
     let node = Node::start().await;
     node.group.loses_answers.store(3, Ordering::SeqCst);
     for index in 1..=60 {
@@ -323,14 +323,14 @@ async fn lost_answers_and_lost_leadership_repeat_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_operator_begins_new_files() {
+async fn manual_rotation_starts_new_files() {
     let node = Node::start().await;
     node.rows.add(partition(0), 1, 1);
     node.drained().await;
     let first = node.accounting.rotate(Some("acct.csv")).await.unwrap();
     assert_eq!(first.len(), 1);
     assert!(first[0].starts_with("acct-") && first[0].ends_with("-0000.csv"), "{first:?}");
-    assert_eq!(node.accounting.rotate(None).await, Ok(Vec::new()), "nothing is open");
+    assert_eq!(node.accounting.rotate(None).await, Ok(Vec::new()), "no file is open");
     node.rows.add(partition(0), 2, 1);
     node.drained().await;
     let files = node.accounting.status().await.files;
@@ -344,18 +344,18 @@ async fn an_operator_begins_new_files() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stopping_ends_streams_so_that_the_server_ends() {
+async fn stop_closes_streams_so_that_the_server_can_shut_down() {
     let node = Node::start().await;
     node.rows.add(partition(0), 1, 1);
     node.drained().await;
-    timeout(LONG, node.accounting.stop()).await.expect("the tasks end");
+    timeout(LONG, node.accounting.stop()).await.expect("the tasks stop");
     node.shut.send(()).unwrap();
-    timeout(LONG, node.server).await.expect("no stream holds the server").unwrap();
+    timeout(LONG, node.server).await.expect("no open stream keeps the server running").unwrap();
     assert_eq!(written(node.directory.path()), ["p0.1.0"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_collector_without_a_majority_stops_and_is_left() {
+async fn streamer_abandons_a_collector_without_quorum() {
     let (node, next) = (Node::start().await, Node::start().await);
     node.rows.add(partition(0), 1, 1);
     node.drained().await;
@@ -366,18 +366,19 @@ async fn a_collector_without_a_majority_stops_and_is_left() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(LONG, sent).await.expect("a row is under way");
-    // Another node leads; this one has not heard of it. What was committed before is there too.
+    timeout(LONG, sent).await.expect("a row is in flight");
+    // Another node becomes leader without the old leader noticing. It has all entries committed so
+    // far.
     next.group.follow(&node.group);
     *node.address.0.lock() = *next.address.0.lock();
     node.address.1.store(2, Ordering::SeqCst);
     node.drained().await;
     assert_eq!(next.written(), ["p0.1.0", "p0.2.0"]);
-    timeout(LONG, node.accounting.stop()).await.expect("the old collector ends");
+    timeout(LONG, node.accounting.stop()).await.expect("the old collector stops");
 }
 
 #[test]
-fn a_reload_describes_the_files_anew() {
+fn reload_rebuilds_the_layout() {
     let text = |fields: &str| {
         format!(
             "<acct-file /var/log/pmta/acct.csv>\n records d, b\n record-fields {fields}\n \
@@ -397,7 +398,7 @@ fn a_reload_describes_the_files_anew() {
     assert_eq!((file.move_to.as_str(), file.move_interval_s), ("/done", 300));
     assert_eq!(file.queue_filter[0].pattern, "a.example/*");
     assert!(file.queue_filter[0].negated && !file.queue_filter[1].negated);
-    assert!(Arc::ptr_eq(&first, &layouts()), "nothing has changed");
+    assert!(Arc::ptr_eq(&first, &layouts()), "the layout is reused while the configuration is unchanged");
 
     current.store(config("d *, !dlvSize, header_x-a"));
     let second = names(&layouts());
@@ -413,7 +414,8 @@ async fn open_queue(directory: &Path, foundation: &Foundation) -> Arc<Queue> {
     Queue::open(options).await.unwrap()
 }
 
-/// Records rows in a real queue, and stops when they are written, or at once.
+/// Records rows in a real queue, then stops: after they are written if `drains` is set, otherwise
+/// immediately.
 async fn run_on_a_queue(directory: &Path, run: u64, drains: bool) {
     let foundation = Foundation::new(directory.into(), directory.join("state"));
     let queue = open_queue(directory, &foundation).await;
@@ -445,7 +447,7 @@ async fn run_on_a_queue(directory: &Path, run: u64, drains: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_of_a_queue_are_written_once_over_restarts() {
+async fn rows_are_written_exactly_once_across_restarts() {
     let directory = tempfile::tempdir().unwrap();
     for (run, drains) in [(0, true), (1, false), (2, false), (3, true)] {
         run_on_a_queue(directory.path(), run, drains).await;

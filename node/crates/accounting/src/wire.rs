@@ -1,4 +1,5 @@
-//! The accounting protocol's messages, and the small conversions between them and our own values.
+//! The protobuf messages of the accounting protocol, and conversions between them and internal
+//! types.
 
 use convoy_base::id::GroupId;
 pub(crate) use convoy_proto::accounting::*;
@@ -6,7 +7,7 @@ use convoy_state::model::{OutboxPosition, OutboxRow};
 
 use crate::files::writer::Marks;
 
-/// A position that is not given is the very beginning.
+/// Converts a position from its wire form. A missing position means the start of the outbox.
 pub(crate) fn position(position: Option<Position>) -> OutboxPosition {
     position.map_or_else(OutboxPosition::default, |p| OutboxPosition {
         index: p.index,
@@ -19,12 +20,12 @@ pub(crate) fn position_of(position: OutboxPosition) -> Position {
     Position { index: position.index, n: u32::from(position.n) }
 }
 
-/// The place of a row in its outbox.
+/// The position of a row in its outbox.
 pub(crate) fn place(row: &OutboxRow) -> OutboxPosition {
     OutboxPosition { index: row.index, n: row.n }
 }
 
-/// The wire form of what the collector has.
+/// The wire form of the high-water marks.
 pub(crate) fn marks(marks: &Marks) -> Vec<Mark> {
     marks
         .iter()
@@ -32,7 +33,7 @@ pub(crate) fn marks(marks: &Marks) -> Vec<Mark> {
         .collect()
 }
 
-/// The partition that a message names.
+/// Converts a partition number from its wire form.
 pub(crate) const fn partition(number: u32) -> GroupId {
     GroupId(number)
 }

@@ -1,13 +1,12 @@
-//! Connections from source addresses of other nodes.
+//! Egress tunnels: outbound connections from source addresses that exist on other nodes.
 //!
-//! Owns what is known about where source addresses exist, the tunnels of this node's sessions
-//! through other nodes, and those of other nodes through this one. Knows nothing of SMTP: the
-//! session stays with the leader of the partition, with its policy, its TLS and its fences; only
-//! the TCP connection is made where the address is.
+//! This module tracks which nodes have which source addresses, and implements both this node's
+//! tunnels through other nodes and their tunnels through this one. It knows nothing about SMTP. The
+//! session, with its policy, TLS and fencing, stays on the partition's leader; only the TCP
+//! connection is made by the node that has the address (the owner).
 //!
-//! - `presence`: which configured addresses exist here
-//! - `whereabouts`: which nodes have which addresses, and which nodes do not answer
-//! - `tunnel`, `service`, `relay`: the two ends; `window`: what may be under way between them
+//! Submodules cover the detection of local addresses, the address-to-node map with node liveness,
+//! the two ends of a tunnel, and the flow control between them.
 
 mod address_map;
 mod admission;
@@ -46,40 +45,41 @@ use self::relay::Bytecount;
 pub use self::service::Service;
 use self::tunnel::{Owner, Through};
 
-/// Tunnels that other nodes may have through this one.
+/// Maximum number of tunnels that other nodes may have through this one.
 const TUNNELS_MAX: usize = 2048;
-/// How often addresses are looked for.
+/// How often to scan for local source addresses.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
-/// Not more often than this, however many connections fail.
+/// Minimum interval between scans triggered by failed connections.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
-/// How often nodes with addresses are asked whether they are there: this node chooses members of
-/// pools for what it takes in, though it may have no connection through them.
+/// How often nodes with source addresses are probed. This node picks pool members for the mail it
+/// accepts, so it needs to know their liveness even if it has no tunnel through them.
 const SURVEY_EVERY: Duration = Duration::from_secs(5);
-/// How often nodes that do not answer are asked.
+/// How often unresponsive nodes are probed.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
-/// How long their answer may take.
+/// Timeout for the response to a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A leader that opens a call says at once what it wants.
+/// Timeout for the first frame of a call, which a leader sends immediately.
 const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Tunnels of other nodes through this one, and of this one through others.
+/// Statistics of other nodes' tunnels through this node, and of this node's tunnels through others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
-    /// Of other nodes: open now.
+    /// Tunnels of other nodes that are currently open through this node.
     pub open: usize,
-    /// Opened since the start.
+    /// Tunnels opened for other nodes since startup.
     pub opened: u64,
-    /// Refused, or the server could not be reached.
+    /// Tunnel requests of other nodes that were rejected or could not reach the server.
     pub refused: u64,
     /// Bytes sent to servers.
     pub bytes_out: u64,
     /// Bytes received from servers.
     pub bytes_in: u64,
-    /// Of this node through others: open now.
+    /// Tunnels of this node that are currently open through other nodes.
     pub through_open: usize,
-    /// Opened since the start.
+    /// Tunnels that this node has opened through other nodes since startup.
     pub through_opened: u64,
-    /// Not opened: the node or the server could not be reached.
+    /// Tunnels of this node that could not be opened because the other node or the server was
+    /// unreachable.
     pub through_failed: u64,
 }
 
@@ -101,7 +101,7 @@ impl Counters {
     }
 }
 
-/// What both sides and the task share.
+/// State shared by both ends of the tunnels and the background task.
 struct Shared {
     me: NodeId,
     config: Arc<ArcSwap<Config>>,
@@ -109,7 +109,7 @@ struct Shared {
     look: Arc<dyn Look>,
     runtime: Handle,
     whereabouts: Arc<Whereabouts>,
-    /// Rung when addresses are to be looked for.
+    /// Notified to request a scan for local addresses.
     bell: Notify,
     present: watch::Sender<BTreeSet<IpAddr>>,
     gate: Gate,
@@ -123,7 +123,7 @@ pub struct Tunnels {
 }
 
 impl Tunnels {
-    /// Begins to look for the addresses of this node, and to follow those of the others. Calls to
+    /// Starts scanning for this node's addresses and tracking those of the other nodes. Calls to
     /// other nodes run on `runtime`.
     #[must_use]
     pub fn start(
@@ -152,30 +152,31 @@ impl Tunnels {
         Self { shared, task }
     }
 
-    /// The server of tunnels from this node's addresses.
+    /// The gRPC server that provides tunnels from this node's addresses.
     #[must_use]
     pub fn server(&self) -> EgressServer<Service> {
         EgressServer::new(Service { shared: Arc::clone(&self.shared) })
     }
 
-    /// The configured source addresses that exist on this node; changes when one comes or goes.
+    /// Watches the set of configured source addresses that exist on this node.
     #[must_use]
     pub fn present(&self) -> watch::Receiver<BTreeSet<IpAddr>> {
         self.shared.present.subscribe()
     }
 
-    /// The configuration has changed: looks for its addresses now.
+    /// Triggers an immediate address scan after a configuration change.
     pub fn config_changed(&self) {
         self.shared.bell.notify_one();
     }
 
-    /// Can mail be sent from an address now, here or from another node?
+    /// Whether mail can currently be sent from this address, either locally or through another
+    /// node.
     #[must_use]
     pub fn lives(&self, address: IpAddr) -> bool {
         self.shared.whereabouts.places(address).is_somewhere()
     }
 
-    /// Tunnels of other nodes through this one, and of this one through others.
+    /// Returns the tunnel statistics.
     #[must_use]
     pub fn figures(&self) -> Figures {
         let Counters { opened, refused, bytes, through } = &self.shared.figures;
@@ -192,8 +193,8 @@ impl Tunnels {
         }
     }
 
-    /// Opens no tunnels for others any more and waits for those that are open; after `grace` they
-    /// are ended.
+    /// Stops opening tunnels for other nodes and waits for the open ones to finish. After `grace`
+    /// they are closed.
     pub async fn drain(&self, grace: Duration) {
         self.shared.gate.drain(grace).await;
     }
@@ -213,7 +214,8 @@ impl Egress for Tunnels {
     fn connect(&self, node: NodeId, route: Route) -> BoxFuture<'static, Result<Tunnel, NoTunnel>> {
         let shared = Arc::clone(&self.shared);
         let (mut answer, answered) = oneshot::channel();
-        // The connection between the nodes belongs to the runtime, and not to the session's thread.
+        // Spawn on the shared runtime, because the connection between the nodes belongs to it and
+        // not to the session's thread.
         self.shared.runtime.spawn(async move {
             tokio::select! {
                 opened = shared.open(node, route) => drop(answer.send(opened)),
@@ -230,7 +232,7 @@ impl Egress for Tunnels {
         if self.shared.whereabouts.is_alone() {
             return false;
         }
-        tracing::warn!("cannot send from {source}, which was there before");
+        tracing::warn!("cannot send from {source}: the address no longer exists on this node");
         self.shared.bell.notify_one();
         true
     }
@@ -256,7 +258,7 @@ impl Shared {
         opened
     }
 
-    /// Looks which addresses exist here.
+    /// Scans for the source addresses that exist on this node.
     async fn look(self: &Arc<Self>) {
         let shared = Arc::clone(self);
         let looking = self.runtime.spawn_blocking(move || {
@@ -276,7 +278,7 @@ impl Shared {
         });
     }
 
-    /// Asks nodes whether they are there.
+    /// Probes these nodes and records whether they are up.
     async fn probe(&self, nodes: Vec<NodeId>) {
         let asking = nodes.into_iter().map(|node| async move {
             match self.answers(node).await {
@@ -287,7 +289,7 @@ impl Shared {
         join_all(asking).await;
     }
 
-    /// A node that is slow once is not gone.
+    /// Probes a node up to twice, so that one slow response does not mark it as down.
     async fn answers(&self, node: NodeId) -> bool {
         self.answers_once(node).await || self.answers_once(node).await
     }
@@ -305,11 +307,11 @@ fn note_changes(before: &BTreeSet<IpAddr>, now: &BTreeSet<IpAddr>) {
         tracing::info!("source address {address} exists on this node");
     }
     for address in before.difference(now) {
-        tracing::warn!("source address {address} does not exist on this node any more");
+        tracing::warn!("source address {address} no longer exists on this node");
     }
 }
 
-/// Keeps up with the addresses of this node and of the others.
+/// The background task that tracks the addresses of this node and the other nodes.
 async fn follow(shared: Arc<Shared>, mut cluster: watch::Receiver<Arc<Cluster>>) {
     let mut tick = tokio::time::interval(LOOK_EVERY);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

@@ -1,15 +1,16 @@
-//! Attempts whose result is not known: what was between final dot and report when its node ended.
+//! In-doubt deliveries: SMTP transactions whose outcome is unknown, because the node stopped
+//! between sending the final dot and committing the result.
 //!
-//! - `record`: the records of the journal.
-//! - `journal`: what this node has open, in memory and in a file that outlives the process.
-//! - `foreign`: what the other nodes have told that they have open.
-//! - `teller`: tells them what this node has open, and what has ended.
-//! - `service`: hears what they tell.
-//! - `marker`: notes in the partitions what is not known: of this node after a restart or a lost
-//!   leadership, of others when this node begins to lead what they led.
+//! - The journal tracks this node's open transactions, in memory and as records in a file that
+//!   survives the process.
+//! - The publisher sends the journal's changes to the other nodes.
+//! - The service receives those updates and stores them as peer state.
+//! - The marker marks the affected recipients as unknown in their partitions: for this node's
+//!   transactions after a restart or a loss of leadership, and for another node's when this node
+//!   takes over its partitions.
 //!
-//! Best effort by design: the file is not synced, and what a node told last may be lost with it. A
-//! mark that is missing hides a duplicate from `list --unknown`, accounting and `audit`, and
+//! This is best effort by design: the file is not synced, and a node's last update may be lost when
+//! it fails. A missing mark hides a duplicate from `list --unknown`, accounting and `audit`, but
 //! does no other harm.
 
 mod journal;
@@ -29,15 +30,15 @@ pub use self::journal::Journal;
 pub use self::peers::Foreign;
 pub use self::service::InDoubtService;
 
-/// What the tasks ask.
+/// The dependencies of the in-doubt tasks.
 pub struct Surroundings {
-    /// Where marks are put.
+    /// Marks recipients as having an unknown outcome.
     pub mark: Arc<dyn MarkUnknown>,
-    /// What this node leads.
+    /// Reports which partitions this node leads.
     pub work: Arc<dyn Work>,
-    /// Who else there is.
+    /// Provides the cluster's membership.
     pub meta: Arc<dyn Meta>,
-    /// The way to them.
+    /// Connections to the other nodes.
     pub peers: Arc<dyn Peers>,
 }
 
@@ -58,8 +59,9 @@ pub fn start(
     ]
 }
 
-/// Marks what a former run of this node left open, in groups that have a leader by now. To be
-/// awaited before anything is sent again, and not for long: the rest is left to the tasks.
+/// Marks the transactions that a previous run of this node left open, in groups that already have a
+/// leader. Await this, with a short timeout, before any delivery is retried; the background tasks
+/// handle the rest.
 pub async fn mark_left_open(journal: &Journal, mark: &dyn MarkUnknown, meta: &dyn Meta) {
     marker::mark_own(journal, mark, meta.me()).await;
 }

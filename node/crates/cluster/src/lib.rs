@@ -1,20 +1,21 @@
-//! The cluster: who belongs to it, how its nodes reach each other, and what each has to do.
+//! Clustering: membership, the connections between nodes, and the cluster-wide duties of each node.
 //!
-//! - `egress`: connections from source addresses that exist on other nodes.
-//! - `limits`: leases of limits that hold for all nodes together.
-//! - `transport`: one connection to each other node for control and log entries, one for what is
-//!   long (snapshots, tunnels).
-//! - `placement`: where groups should be.
-//! - `policies`: MTA-STS policies, kept by all nodes together.
-//! - `steward`: what each node does to bring and keep them there; `standstill`: leaders whose disks hang;
-//!   `majority`: what the log says of groups for which none answers.
-//! - `authority`: the certificates of nodes and operators; `subject`: whom a certificate is for.
-//! - `credentials`: the node's own certificate in use; `files`: on disk; `renewal`: kept good.
-//! - `dial`, `accept`: TLS connections to others and from others; `gate`: who may call what;
-//!   `refusals`: what the log says of those who may not.
-//! - `doubt`: attempts whose result is not known, since their node ended in between.
-//! - `tlsrpt`: TLS reports, counted by all nodes and sent by one.
-//! - `token`, `join`, `joining`: how a new node gets in, seen from the cluster and from the node.
+//! - Egress: outbound connections from source addresses that exist on other nodes.
+//! - Limits: leases that enforce cluster-wide limits.
+//! - Transport: two connections to every other node, one for control messages and log entries and
+//!   one for bulk data (snapshots, tunnels).
+//! - Placement: the nodes on which each Raft group should have its replicas.
+//! - MTA-STS: a policy cache shared by all nodes.
+//! - Reconciler: moves the groups to their placement and keeps them there. It also detects leaders
+//!   with a stalled disk and logs groups without a quorum.
+//! - CA: issues the certificates of nodes and operators, whose subject identifies the holder.
+//! - Credentials: the node's own certificate, its files on disk, and its renewal.
+//! - RPC: outbound and inbound TLS connections, authorisation of calls, and rate-limited logging of
+//!   rejected clients.
+//! - In-doubt deliveries: attempts whose outcome is unknown because their node stopped partway
+//!   through.
+//! - TLS reporting: all nodes count sessions, and one node sends the reports.
+//! - Joining: join tokens, and the server and client sides of admitting a new node.
 
 pub mod egress;
 pub mod in_doubt;

@@ -1,30 +1,31 @@
-//! Limits that hold for all nodes together, shared out by leases.
+//! Cluster-wide limits, distributed among the nodes by leases.
 //!
-//! Every limit belongs to a partition of the queue, by its name, and the leader of that partition
-//! coordinates it, in memory only. As long as no node needs more than its safe share
-//! ([`share`]), nothing is coordinated: each member uses its own share without asking. When one
-//! wants more, the limit is leased out: [`coordinator`] divides it among those who want it, and
-//! what each may use under its lease takes the place of its safe share.
+//! Each limit is assigned to a queue partition by the hash of its name, and that partition's leader
+//! coordinates it, in memory only. Each member has a safe share of every limit, which it may use
+//! without coordination. When a node needs more, the limit is leased: the [`coordinator`] divides
+//! it among the nodes that want it, and each node's lease replaces its safe share.
 //!
-//! What all nodes may use together never exceeds the limit, whatever is lost, late, dead or paused:
+//! The total that all nodes may use never exceeds the limit, even if messages are lost or delayed
+//! and nodes fail or pause:
 //!
-//! - A lease ends three seconds after it was asked for, on the clock of the node that holds it; the
-//!   coordinator counts it for five seconds after it was asked.
-//! - Less takes effect with an acknowledgement, or when the old lease has run out; more is granted
-//!   only out of what is free.
-//! - A node whose lease has run out uses the smaller of its lease and its safe share, and its whole
-//!   safe share only when everything that was granted on its account has run out, too.
-//! - A coordinator keeps the safe share of every node that it does not hear of. A node that hears
-//!   of no coordinator for a minute has no right to safe shares any more, so that a dead node does
-//!   not hold its part for ever.
-//! - A new coordinator learns for the time of a lease, or until all members have told what they
-//!   have, and in that time moves around only what it was told of.
-//! - A new division of safe shares, when members come or go, is granted once every member uses no
-//!   more than the smaller of the old one and the new one.
+//! - A lease expires three seconds after it was requested, on the lessee's clock. The coordinator
+//!   reserves it for five seconds after the request.
+//! - A reduction takes effect when it is acknowledged or the old lease expires. An increase is
+//!   granted only from free capacity.
+//! - After its lease expires, a node uses the smaller of the lease and its safe share. It regains
+//!   its full safe share only when everything that was granted to others from that share has
+//!   expired too.
+//! - A coordinator reserves the safe share of every node that it does not hear from. A node that
+//!   cannot reach a coordinator for a minute loses its entitlement to safe shares, so that a dead
+//!   node does not hold its share forever.
+//! - A new coordinator starts with a learning phase, which lasts one lease period or until all
+//!   members have reported their leases. During it, only reported capacity is redistributed.
+//! - After a membership change, the new safe shares are granted once every member uses no more than
+//!   the smaller of its old and new share.
 //!
-//! `model_test.rs` plays this with lost and late messages, dead and paused nodes, clocks that run
-//! apart and changing limits. What no protocol can prevent: a node that is paused keeps its
-//! connections open for longer than its lease; it ends them when it wakes.
+//! A model test simulates this with lost and delayed messages, dead and paused nodes, clock drift
+//! and changing limits. One case cannot be prevented by any protocol: a paused node keeps its
+//! connections open beyond its lease, and closes them only when it resumes.
 
 pub mod coordinator;
 pub mod driver;

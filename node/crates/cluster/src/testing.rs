@@ -1,4 +1,4 @@
-//! Several nodes in one process, over real connections that tests can cut.
+//! Test fixture: several nodes in one process, with real connections that tests can break.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -32,11 +32,13 @@ use crate::limits::{Driver, Surroundings};
 use crate::membership::reconciler::{Collecting, Sending, Steward};
 use crate::rpc::transport::{Dial, Io, Transport};
 
-/// Long enough for a busy machine; tests wait for events, not for this.
+/// Timeout for waits, long enough for a busy machine. Tests wait for events, so they do not
+/// normally reach it.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
 
-/// Slower than in production: elections that a busy machine causes are not what is tested.
+/// Raft timing that is slower than in production, so that a busy machine does not cause spurious
+/// elections.
 const TIMING: Timing = Timing { heartbeat_ms: 100, election_min_ms: 500, election_max_ms: 900 };
 
 /// Connections between nodes.
@@ -49,7 +51,7 @@ struct Net {
 struct NetState {
     cut: HashSet<(NodeId, NodeId)>,
     open: HashMap<(NodeId, NodeId), Vec<AbortHandle>>,
-    /// How often a node was dialled.
+    /// The number of connection attempts to each node.
     dialled: HashMap<NodeId, u64>,
 }
 
@@ -79,7 +81,7 @@ impl Dial for NetDial {
     }
 }
 
-/// A request of which nothing comes.
+/// A request body that never yields any data.
 fn silence() -> Body {
     let frames = futures_util::stream::pending::<Result<Frame<Bytes>, Status>>();
     Body::new(StreamBody::new(frames))
@@ -93,11 +95,11 @@ impl Sending for NothingSent {
     }
 }
 
-/// Nodes that cannot write accounting files.
+/// Simulates nodes that cannot write their accounting files.
 #[derive(Default)]
 pub(crate) struct Hindered {
     pub(crate) nodes: Mutex<HashSet<NodeId>>,
-    /// How often one of them was asked.
+    /// How often one of these nodes was queried.
     pub(crate) asked: AtomicUsize,
 }
 
@@ -109,7 +111,7 @@ impl Collecting for Hindered {
     }
 }
 
-/// A node at work.
+/// A running node.
 pub(crate) struct Running {
     pub(crate) queue: Arc<Queue>,
     pub(crate) steward: Arc<Steward>,
@@ -120,14 +122,14 @@ pub(crate) struct Running {
     _description: watch::Sender<Option<Description>>,
 }
 
-/// All nodes and what is between them.
+/// A test cluster: all nodes and the network between them.
 pub(crate) struct World {
     dir: TempDir,
     net: Arc<Net>,
     addresses: BTreeMap<NodeId, String>,
-    /// Calls between nodes so far, by path.
+    /// The number of calls between nodes so far, by gRPC path.
     calls: Arc<Mutex<BTreeMap<String, u64>>>,
-    /// Nodes that take no entries.
+    /// Nodes that accept no log entries.
     stuck: Arc<Mutex<HashSet<NodeId>>>,
     pub(crate) hindered: Arc<Hindered>,
     pub(crate) nodes: BTreeMap<NodeId, Running>,
@@ -135,7 +137,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// A cluster of one node.
+    /// Bootstraps a cluster of one node.
     pub(crate) async fn founded(partitions: u32) -> Self {
         let mut world = Self {
             dir: TempDir::new().unwrap(),
@@ -162,7 +164,7 @@ impl World {
         world
     }
 
-    /// A cluster of `count` nodes in which every group is where it belongs.
+    /// Creates a cluster of `count` nodes and waits until every group has reached its placement.
     pub(crate) async fn of(count: u64, partitions: u32) -> Self {
         let mut world = Self::founded(partitions).await;
         for _ in 1..count {
@@ -189,17 +191,17 @@ impl World {
         self.join_for(None).await
     }
 
-    /// The same, in the place of a member that is lost.
+    /// Admits and starts a node, optionally as the replacement of a lost member.
     pub(crate) async fn join_for(&mut self, lost: Option<NodeId>) -> NodeId {
         let hash = rand::random();
         let expires = Timestamp::now() + PATIENCE;
         let any = self.nodes.values().next().unwrap().queue.clone();
         assert_eq!(any.change(Change::add_token(hash, expires, lost)).await, Ok(Changed::Done));
-        // The address is known once the node listens; it says so itself.
+        // Use a dummy address. The node announces its real one once it is listening.
         let admitted = any.change(Change::admit(hash, hash, "127.0.0.1:1", "", 1, "")).await;
         let Ok(Changed::Number(number)) = admitted else { panic!("{admitted:?}") };
         self.start(NodeId(number)).await;
-        // The leader of the group may change meanwhile; a description may be repeated.
+        // Retry if the group's leader changes; repeating a description is harmless.
         loop {
             let described = Change::describe(NodeId(number), &self.describe(NodeId(number)));
             match any.change(described).await {
@@ -227,13 +229,13 @@ impl World {
         }
     }
 
-    /// Lets a node that does not run go on without the others.
+    /// Forces a stopped node to form a new cluster without the others.
     pub(crate) async fn survive(&self, node: NodeId) -> Result<(), QueueError> {
         let dial = NetDial { net: Arc::clone(&self.net), from: node };
         queue::survive(self.options(node, Transport::new(Arc::new(dial)))).await
     }
 
-    /// Starts a node, or starts it again on its disk and at its address.
+    /// Starts a node. A restarted node reuses its store and address.
     pub(crate) async fn start(&mut self, node: NodeId) {
         let wanted = self.addresses.get(&node).cloned();
         let listener = TcpListener::bind(wanted.as_deref().unwrap_or("127.0.0.1:0")).await.unwrap();
@@ -278,17 +280,17 @@ impl World {
         self.nodes.insert(node, running);
     }
 
-    /// Ends the steward of a node, as a node does that is about to stop.
+    /// Stops a node's reconciler, as happens before shutdown.
     pub(crate) fn end_steward(&self, node: NodeId) {
         self.nodes[&node].stop.send_replace(true);
     }
 
-    /// Lets a node that does not run listen elsewhere when it is started again.
+    /// Makes a stopped node listen on a new address at its next start.
     pub(crate) fn forget_address(&mut self, node: NodeId) {
         self.addresses.remove(&node);
     }
 
-    /// Ends a node without a word to the others.
+    /// Stops a node without notifying the others.
     pub(crate) async fn kill(&mut self, node: NodeId) {
         let running = self.nodes.remove(&node).unwrap();
         running.stop.send_replace(true);
@@ -299,7 +301,7 @@ impl World {
             self.drop_connections(node, *other);
         }
         running.queue.shutdown().await;
-        // A hand-over that is under way ends by itself, and has the database open until then.
+        // A leadership transfer in progress keeps the database open, so wait for it to finish.
         while !running.steward.handing.lock().is_empty() {
             tokio::time::sleep(POLL).await;
         }
@@ -313,7 +315,7 @@ impl World {
         }
     }
 
-    /// Lets a node take no entries from now on. It answers heartbeats, and takes snapshots.
+    /// Makes a node stop accepting log entries. It still answers heartbeats and accepts snapshots.
     pub(crate) fn stick(&self, node: NodeId) {
         self.stuck.lock().insert(node);
         for other in self.addresses.keys() {
@@ -321,24 +323,24 @@ impl World {
         }
     }
 
-    /// Cuts what goes from `from` to `to`: calls fail, open ones break.
+    /// Blocks traffic from `from` to `to`: new connections fail and open ones break.
     pub(crate) fn cut(&self, from: NodeId, to: NodeId) {
         self.net.state.lock().cut.insert((from, to));
         self.drop_connections(from, to);
     }
 
-    /// How often others have tried to connect to a node so far.
+    /// The number of connection attempts to a node so far.
     pub(crate) fn dialled(&self, node: NodeId) -> u64 {
         self.net.state.lock().dialled.get(&node).copied().unwrap_or_default()
     }
 
-    /// Calls so far whose path ends so.
+    /// The number of calls so far whose path ends with `end`.
     pub(crate) fn calls(&self, end: &str) -> u64 {
         let calls = self.calls.lock();
         calls.iter().filter(|(path, _)| path.ends_with(end)).map(|(_, count)| count).sum()
     }
 
-    /// Cuts a node off from all others.
+    /// Partitions a node from all others.
     pub(crate) fn isolate(&self, node: NodeId) {
         for other in self.addresses.keys().filter(|other| **other != node) {
             self.cut(node, *other);
@@ -346,7 +348,7 @@ impl World {
         }
     }
 
-    /// Lets everybody reach everybody again.
+    /// Removes all network partitions.
     pub(crate) fn heal(&self) {
         self.net.state.lock().cut.clear();
     }
@@ -360,8 +362,7 @@ impl World {
         figures.into_iter().find(|figures| figures.group == group).unwrap()
     }
 
-    /// The node that says of itself that it leads in the latest term, if one of those that run
-    /// does.
+    /// The running node that claims to lead the group in the highest term, if any.
     pub(crate) fn leader(&self, group: GroupId) -> Option<NodeId> {
         let nodes = self.nodes.iter();
         let leading = nodes.filter_map(|(node, running)| {
@@ -371,10 +372,10 @@ impl World {
         leading.max().map(|(_, node)| node)
     }
 
-    /// Waits until every group has the members that it should have, and a leader.
+    /// Waits until every group has reached its placement and has a leader.
     pub(crate) async fn settled(&self) {
         let first = *self.nodes.keys().next().unwrap();
-        self.until("all groups are where they belong", || {
+        self.until("all groups have reached their placement", || {
             let cluster = self.queue(first).cluster().borrow().clone();
             self.groups().iter().all(|group| {
                 let reached = cluster.placement.get(group).is_some_and(|placement| {
@@ -386,9 +387,9 @@ impl World {
         .await;
     }
 
-    /// Waits until all running replicas of all groups have applied the same.
+    /// Waits until all running replicas of each group have the same applied index.
     pub(crate) async fn converged(&self) {
-        self.until("all replicas have applied the same", || {
+        self.until("all replicas have the same applied index", || {
             self.groups().iter().all(|group| {
                 let applied: HashSet<u64> =
                     self.ids().iter().map(|node| self.figures(*node, *group).applied).collect();
@@ -410,11 +411,11 @@ impl World {
                     eprintln!("{node}: {figures:?}");
                 }
             }
-            panic!("in {PATIENCE:?} not: {what}");
+            panic!("timed out after {PATIENCE:?} waiting until: {what}");
         }
     }
 
-    /// Waits until another node than `node` leads `group`.
+    /// Waits until a node other than `node` leads `group`.
     pub(crate) async fn led_by_another(&self, group: GroupId, node: NodeId) -> NodeId {
         self.until("another node leads", || {
             self.leader(group).is_some_and(|leader| leader != node)

@@ -31,7 +31,8 @@ async fn submit(world: &World, node: NodeId, id: u128) -> Result<Accepted, Submi
     world.queue(node).submit(submission).await
 }
 
-/// Waits until the leaders have exactly these messages: a group may be changing its leader.
+/// Waits until the leaders have exactly these messages. It polls because a group may be changing
+/// its leader.
 async fn has_stored(world: &World, expected: &BTreeSet<u128>) {
     let mut last = BTreeSet::new();
     for _ in 0..200 {
@@ -44,7 +45,7 @@ async fn has_stored(world: &World, expected: &BTreeSet<u128>) {
     assert_eq!(last, *expected);
 }
 
-/// Ids of all messages that the leaders have.
+/// The IDs of all messages that the leaders have.
 async fn stored(world: &World) -> BTreeSet<u128> {
     let mut ids = BTreeSet::new();
     for node in world.ids() {
@@ -92,7 +93,7 @@ async fn one_node_grows_to_three_and_survives_the_loss_of_any() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn heartbeats_of_all_groups_go_together() {
+async fn heartbeats_of_all_groups_are_coalesced() {
     const WATCHED: std::time::Duration = std::time::Duration::from_secs(3);
     let world = World::of(3, 8).await;
     let terms = || {
@@ -102,17 +103,18 @@ async fn heartbeats_of_all_groups_go_together() {
     let (before, beats) = (terms(), world.calls("/Beat"));
     tokio::time::sleep(WATCHED).await;
     let beats = world.calls("/Beat") - beats;
-    assert_eq!(terms(), before, "nobody may be taken for dead");
-    // Five in a second to each of two others, where ten groups would need a hundred.
+    assert_eq!(terms(), before, "no election may take place");
+    // Coalescing sends five heartbeats per second to each of two peers; ten separate groups would
+    // send a hundred.
     let ways = 3 * 2;
     let together = ways * 5 * WATCHED.as_secs();
-    assert!(beats > together / 4, "{beats} calls keep no leader");
+    assert!(beats > together / 4, "{beats} heartbeat calls are too few to keep the leaders");
     assert!(beats < together * 2, "{beats} calls where {together} are enough");
     assert_eq!(world.calls("/AppendOne"), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_without_a_majority_neither_accepts_nor_sends() {
+async fn leader_without_quorum_neither_accepts_nor_sends() {
     let world = World::of(3, 1).await;
     let group = GroupId::partition(0);
     let old = world.leader(group).unwrap();
@@ -121,10 +123,10 @@ async fn a_leader_without_a_majority_neither_accepts_nor_sends() {
     assert!(world.queue(old).may_send(group, term));
     world.isolate(old);
     let new = world.led_by_another(group, old).await;
-    assert!(!world.queue(old).may_send(group, term), "two nodes may send");
+    assert!(!world.queue(old).may_send(group, term), "two nodes are allowed to send at once");
     let refused = submit(&world, old, 2).await;
     assert!(matches!(refused, Err(SubmitError::NoQuorum | SubmitError::Unknown)), "{refused:?}");
-    // The new leader goes on with what the old one had accepted.
+    // The new leader continues with the message that the old one accepted.
     let other = world.queue(new);
     let new_term = other.leads(group).unwrap();
     assert!(new_term > term);
@@ -133,15 +135,15 @@ async fn a_leader_without_a_majority_neither_accepts_nor_sends() {
     assert_eq!(other.report(new_term, &done).await, Ok(()));
     world.heal();
     let late = world.queue(old).report(term, &done).await;
-    assert_eq!(late, Err(ReportError::LostLeadership), "the report of an old leader");
+    assert_eq!(late, Err(ReportError::LostLeadership), "the old leader's delivery result must be rejected");
     world.converged().await;
     for node in world.ids() {
-        assert!(world.queue(node).load(at).await.is_none(), "{node} has the message still");
+        assert!(world.queue(node).load(at).await.is_none(), "{node} still has the message");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_is_stored_once_whoever_is_asked_again() {
+async fn resubmitted_message_is_stored_once_on_any_node() {
     let world = World::of(3, 1).await;
     let group = GroupId::partition(0);
     let leader = world.leader(group).unwrap();
@@ -150,7 +152,7 @@ async fn a_message_is_stored_once_whoever_is_asked_again() {
         let body = Bytes::from_static(b"Subject: x\r\n\r\nhello\r\n");
         let again = testing::submission(7, &["rcpt@one.example"], body);
         let accepted = world.queue(node).submit(again).await.unwrap();
-        // At commit nobody knows whether it was there; the state does.
+        // The duplicate is not detected at commit time, only when the entry is applied.
         assert_eq!(accepted.locator.group, first.locator.group);
     }
     world.converged().await;
@@ -158,7 +160,7 @@ async fn a_message_is_stored_once_whoever_is_asked_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_messages_go_to_the_leader_in_pieces() {
+async fn large_messages_are_forwarded_to_the_leader_in_chunks() {
     let world = World::of(3, 1).await;
     let leader = world.leader(GroupId::partition(0)).unwrap();
     let other = world.ids().into_iter().find(|node| *node != leader).unwrap();
@@ -173,7 +175,7 @@ async fn long_messages_go_to_the_leader_in_pieces() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_missed_what_is_purged_gets_a_snapshot() {
+async fn node_behind_the_purged_log_gets_a_snapshot() {
     let mut world = World::of(3, 1).await;
     let group = GroupId::partition(0);
     let behind = world.ids().into_iter().find(|n| world.leader(group) != Some(*n)).unwrap();
@@ -182,7 +184,7 @@ async fn a_node_that_missed_what_is_purged_gets_a_snapshot() {
     let big = Bytes::from(vec![b'x'; 200 << 10]);
     let mut accepted = BTreeSet::new();
     let mut kept: Option<Locator> = None;
-    // More than is kept for one that was there a moment ago.
+    // Write more log than is retained for a follower that was recently reachable.
     for id in 1..=100 {
         let submission = testing::submission(id, &["rcpt@one.example"], big.clone());
         kept = Some(world.queue(leader).submit(submission).await.unwrap().locator);
@@ -200,29 +202,29 @@ async fn a_node_that_missed_what_is_purged_gets_a_snapshot() {
     world.start(behind).await;
     world.settled().await;
     world.converged().await;
-    assert!(world.figures(behind, group).first > 20, "it got entries, not a snapshot");
+    assert!(world.figures(behind, group).first > 20, "the node caught up from log entries instead of a snapshot");
     assert_eq!(world.queue(behind).body(kept.unwrap()).await, Some(big));
-    // It can lead with what it got.
+    // The node can become leader with the state from the snapshot.
     let steward = world.nodes[&leader].steward.clone();
     if world.leader(group) == Some(leader) {
         world
-            .until("it can follow", || world.queue(leader).successors(group).contains(&behind))
+            .until("the node is eligible to lead", || world.queue(leader).successors(group).contains(&behind))
             .await;
         steward.hand_over(group, behind).await.unwrap();
-        world.until("it leads", || world.leader(group) == Some(behind)).await;
+        world.until("the node leads", || world.leader(group) == Some(behind)).await;
     }
     has_stored(&world, &accepted).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_takes_no_entries_does_not_keep_them_with_its_leader() {
+async fn stuck_replica_does_not_prevent_log_purging() {
     let world = World::of(3, 1).await;
     let group = GroupId::partition(0);
     let leader = world.leader(group).unwrap();
     world.end_steward(leader);
     world.stick(world.ids().into_iter().find(|node| *node != leader).unwrap());
     let before = world.figures(leader, group).last;
-    // More than is kept for one that answers.
+    // Write more log than is retained for a responsive follower.
     let big = Bytes::from(vec![b'x'; 200 << 10]);
     for id in 1..=100 {
         let submission = testing::submission(id, &["rcpt@one.example"], big.clone());
@@ -232,7 +234,7 @@ async fn a_replica_that_takes_no_entries_does_not_keep_them_with_its_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_drained_node_leads_nothing_and_a_removed_one_is_forgotten() {
+async fn drained_node_leads_nothing_and_removed_node_leaves_the_membership() {
     let mut world = World::of(3, 2).await;
     let (first, second, third) = (NodeId(1), NodeId(2), NodeId(3));
     let change = |change| {
@@ -242,18 +244,18 @@ async fn a_drained_node_leads_nothing_and_a_removed_one_is_forgotten() {
     let drain = Change::set_standing(first, Standing::Draining);
     assert_eq!(change(drain).await, Ok(Changed::Done));
     world
-        .until("it leads nothing", || {
+        .until("the drained node leads no group", || {
             world.groups().iter().all(|g| world.leader(*g).is_some_and(|leader| leader != first))
         })
         .await;
-    assert!(submit(&world, first, 1).await.is_ok(), "it forwards what it is given");
+    assert!(submit(&world, first, 1).await.is_ok(), "the drained node forwards submissions");
     let undrain = Change::set_standing(first, Standing::Active);
     assert_eq!(change(undrain).await, Ok(Changed::Done));
     let fourth = world.join().await;
     let remove = Change::set_standing(second, Standing::Removing);
     assert_eq!(world.queue(third).change(remove).await, Ok(Changed::Done));
     world
-        .until("it is forgotten", || {
+        .until("the removed node is no longer a member", || {
             !world.queue(third).cluster().borrow().members.contains_key(&second)
         })
         .await;
@@ -280,7 +282,7 @@ async fn a_new_node_takes_the_replicas_of_a_lost_one() {
     let new = world.join_for(Some(lost)).await;
     let any = NodeId(3);
     world
-        .until("the lost one is forgotten", || {
+        .until("the lost node is no longer a member", || {
             !world.queue(any).cluster().borrow().members.contains_key(&lost)
         })
         .await;
@@ -293,7 +295,7 @@ async fn a_new_node_takes_the_replicas_of_a_lost_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_without_a_replica_of_a_group_knows_who_leads_it() {
+async fn node_without_a_replica_still_knows_the_leader() {
     let mut world = World::of(4, 4).await;
     let all_know = |world: &World| {
         let knows = |group: GroupId| {
@@ -313,12 +315,12 @@ async fn a_node_without_a_replica_of_a_group_knows_who_leads_it() {
     world.kill(old).await;
     let new = world.led_by_another(group, old).await;
     world
-        .until("it hears of the new leader", || world.queue(without).leader(group) == Some(new))
+        .until("the node learns of the new leader", || world.queue(without).leader(group) == Some(new))
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mail_goes_to_other_partitions_while_one_has_no_majority() {
+async fn mail_goes_to_other_partitions_while_one_has_no_quorum() {
     let mut world = World::of(5, 3).await;
     let stuck = GroupId::partition(0);
     let leader = world.leader(stuck).unwrap();
@@ -330,11 +332,12 @@ async fn mail_goes_to_other_partitions_while_one_has_no_majority() {
     let left = world.ids();
     let is_known = |node: NodeId, group: &GroupFigures| {
         let answering = group.voters.iter().filter(|voter| left.contains(voter)).count();
-        // A learner of the meta group goes on hearing a leader that has lost its voters.
+        // A learner of the meta group still receives heartbeats from a leader that has lost its
+        // voters.
         answering * 2 > group.voters.len() || group.learners.contains(&node) || !group.is_led(node)
     };
     world
-        .until("everybody knows which groups have no majority", || {
+        .until("every node knows which groups have no quorum", || {
             let knows = |node: &NodeId| {
                 world.queue(*node).figures().iter().all(|group| is_known(*node, group))
             };
@@ -342,17 +345,17 @@ async fn mail_goes_to_other_partitions_while_one_has_no_majority() {
         })
         .await;
     for turn in 0..6_u128 {
-        // Partitions take turns by the time in the id.
+        // Partitions are chosen round-robin by the timestamp in the message ID.
         let id = ((turn * 500) << 80) | (turn + 1);
-        assert!(submit(&world, leader, id).await.is_ok(), "at turn {turn}");
+        assert!(submit(&world, leader, id).await.is_ok(), "in round {turn}");
     }
     world
-        .until("nobody is said to lead it", || world.queue(stranger).leader(stuck).is_none())
+        .until("the partition is reported as having no leader", || world.queue(stranger).leader(stuck).is_none())
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn attempts_and_retry_times_stay_as_they_were_after_a_takeover() {
+async fn attempts_and_retry_times_survive_a_failover() {
     let mut world = World::of(3, 1).await;
     let group = GroupId::partition(0);
     let old = world.leader(group).unwrap();
@@ -370,20 +373,20 @@ async fn attempts_and_retry_times_stay_as_they_were_after_a_takeover() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_comes_back_elsewhere_is_found_again() {
+async fn node_that_restarts_at_a_new_address_is_found() {
     let mut world = World::of(3, 1).await;
     let moved = NodeId(2);
     world.kill(moved).await;
     world.forget_address(moved);
     world.start(moved).await;
     assert!(submit(&world, NodeId(1), 1).await.is_ok());
-    // Entries reach it only when the others have learnt where it is.
+    // Entries reach the node only after the others have learnt its new address.
     world.settled().await;
     world.converged().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn accounting_goes_back_only_to_a_node_that_can_write() {
+async fn accounting_leadership_returns_only_to_a_node_that_can_write() {
     let world = World::of(3, 1).await;
     let group = GroupId::ACCOUNTING;
     let placed = world.queue(NodeId(1)).cluster().borrow().placement[&group].voters.clone();
@@ -392,16 +395,16 @@ async fn accounting_goes_back_only_to_a_node_that_can_write() {
     world.hindered.nodes.lock().insert(preferred);
     let steward = world.nodes[&preferred].steward.clone();
     world
-        .until("the other can follow", || world.queue(preferred).successors(group).contains(&other))
+        .until("the other node is eligible to lead", || world.queue(preferred).successors(group).contains(&other))
         .await;
     steward.hand_over(group, other).await.unwrap();
     world.until("the preferred node is asked", || world.hindered.asked.load(Relaxed) > 1).await;
-    assert_eq!(world.leader(group), Some(other), "it cannot write");
+    assert_eq!(world.leader(group), Some(other), "the preferred node cannot write and must not lead");
     world.hindered.nodes.lock().clear();
-    world.until("it leads again", || world.leader(group) == Some(preferred)).await;
+    world.until("the preferred node leads again", || world.leader(group) == Some(preferred)).await;
 }
 
-/// Sessions that end when the test says so.
+/// Fake delivery sessions that finish only when the test signals it.
 struct Slow(watch::Receiver<bool>);
 
 impl Sending for Slow {
@@ -413,7 +416,7 @@ impl Sending for Slow {
     }
 }
 
-/// Another steward of the same node.
+/// Creates a second reconciler for the same node.
 fn like(own: &Steward) -> Steward {
     Steward {
         meta: Arc::clone(&own.meta),
@@ -426,13 +429,13 @@ fn like(own: &Steward) -> Steward {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hand_over_goes_on_when_the_one_who_asked_for_it_has_gone() {
+async fn leadership_transfer_continues_after_its_caller_is_dropped() {
     let world = World::of(3, 1).await;
     let group = GroupId::partition(0);
     let leader = world.leader(group).unwrap();
     world.end_steward(leader);
     let queue = world.queue(leader);
-    world.until("another can follow", || !queue.successors(group).is_empty()).await;
+    world.until("another node is eligible to lead", || !queue.successors(group).is_empty()).await;
     let next = queue.successors(group)[0];
     let (end, ended) = watch::channel(false);
     let sending = Arc::new(Slow(ended));
@@ -441,14 +444,14 @@ async fn a_hand_over_goes_on_when_the_one_who_asked_for_it_has_gone() {
     {
         let mut given_up = Box::pin(steward.hand_over(group, next));
         assert!(poll_immediate(&mut given_up).await.is_none());
-        world.until("nothing new begins", || !queue.may_begin(group, term)).await;
+        world.until("no new transactions start", || !queue.may_begin(group, term)).await;
     }
     end.send_replace(true);
     world.led_by_another(group, leader).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_with_slow_sessions_does_not_hold_up_others_that_are_handed_over() {
+async fn slow_sessions_of_one_group_do_not_delay_other_leadership_transfers() {
     let world = World::of(3, 4).await;
     let led = |node: &NodeId| {
         world.groups().iter().filter(|group| world.leader(**group) == Some(*node)).count()
@@ -463,12 +466,12 @@ async fn a_group_with_slow_sessions_does_not_hold_up_others_that_are_handed_over
     let steward = Arc::new(Steward { sending, ..like(&world.nodes[&node].steward) });
     let (_stop, stopped) = watch::channel(false);
     tokio::spawn(Arc::clone(&steward).run(stopped));
-    world.until("two are handed over", || steward.handing.lock().len() >= 2).await;
+    world.until("two transfers are in progress", || steward.handing.lock().len() >= 2).await;
     end.send_replace(true);
-    world.until("it leads nothing", || led(&node) == 0).await;
+    world.until("the node leads no group", || led(&node) == 0).await;
 }
 
-/// The groups of a node whose disk does not answer: nothing that others commit is applied.
+/// Simulates the groups of a node with a stalled disk: committed entries are never applied.
 struct Hanging(Arc<dyn Groups>);
 
 impl Groups for Hanging {
@@ -499,7 +502,7 @@ impl Groups for Hanging {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_disk_does_not_answer_gives_way() {
+async fn leader_with_a_stalled_disk_steps_down() {
     let world = World::of(3, 1).await;
     let group = GroupId::partition(0);
     let leader = world.leader(group).unwrap();
@@ -513,12 +516,12 @@ async fn a_leader_whose_disk_does_not_answer_gives_way() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_groups_are_handed_over_at_once_and_by_one_hand() {
+async fn concurrent_requests_transfer_every_group_once() {
     let world = World::of(3, 4).await;
     let node = world.leader(GroupId::META).unwrap();
     let led = || world.groups().into_iter().filter(|g| world.leader(*g) == Some(node)).count();
     world
-        .until("the others can follow", || {
+        .until("every group has an eligible successor", || {
             let of = |group: &GroupId| world.leader(*group) == Some(node);
             let mut led = world.groups().into_iter().filter(of);
             led.all(|group| !world.queue(node).successors(group).is_empty())
@@ -531,12 +534,12 @@ async fn all_groups_are_handed_over_at_once_and_by_one_hand() {
     assert!(one.kept.is_empty() && other.kept.is_empty(), "{one:?} {other:?}");
     assert!(one.handed.len() >= before, "{one:?}");
     let cluster = world.queue(node).cluster();
-    world.until("the others know", || cluster.borrow().members[&node].leaving).await;
-    world.until("it leads nothing", || led() == 0).await;
+    world.until("the node is marked as leaving", || cluster.borrow().members[&node].leaving).await;
+    world.until("the node leads no group", || led() == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn operators_at_several_nodes_do_not_undo_what_the_others_did() {
+async fn concurrent_pause_changes_on_different_nodes_are_all_kept() {
     let world = World::of(3, 1).await;
     let change = |node: NodeId, number: usize| {
         let queue = world.queue(node).clone();
@@ -548,7 +551,7 @@ async fn operators_at_several_nodes_do_not_undo_what_the_others_did() {
     let changes = futures_util::future::join_all(changes.map(|(node, n)| change(node, n))).await;
     assert!(changes.iter().all(|one| *one == Ok(Switched::Changed)), "{changes:?}");
     world
-        .until("all nodes know all of them", || {
+        .until("all nodes know all paused queues", || {
             let paused = |node| Inspect::switches(world.queue(node).as_ref()).paused_queues.len();
             world.ids().into_iter().all(|node| paused(node) == 30)
         })
@@ -576,9 +579,9 @@ async fn a_replica_that_moved_away_is_removed_and_may_come_back() {
         .flat_map(|group| world.ids().into_iter().map(|node| (*group, node)))
         .filter(|(group, node)| !belongs(&world, *group, *node))
         .collect();
-    assert!(!moved.is_empty(), "the new node got nothing");
+    assert!(!moved.is_empty(), "the new node received no replica");
     world
-        .until("what moved away is gone", || {
+        .until("the moved replicas are removed", || {
             moved.iter().all(|(group, node)| world.figures(*node, *group).last == 0)
         })
         .await;
@@ -603,21 +606,21 @@ async fn a_replica_that_moved_away_is_removed_and_may_come_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_node_starts_again_after_a_partition_moved_away_from_it() {
-    // Of four nodes, the first one has no replica of the first partition.
+    // With four nodes, the first node has no replica of the first partition.
     let (mut world, first, moved) = (World::of(4, 2).await, NodeId(1), GroupId::partition(0));
     let cluster = world.queue(first).cluster().borrow().clone();
     assert!(!cluster.placement[&moved].names(first));
-    world.until("its replica is gone", || world.figures(first, moved).last == 0).await;
+    world.until("the first node's replica is removed", || world.figures(first, moved).last == 0).await;
     assert!(submit(&world, first, 1).await.is_ok());
     world.kill(first).await;
     world.start(first).await;
-    assert_eq!(world.queue(first).leads(moved), None, "it has founded the partition again");
+    assert_eq!(world.queue(first).leads(moved), None, "the node must not bootstrap the partition again");
     world.settled().await;
     has_stored(&world, &BTreeSet::from([1])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_last_node_goes_on_alone_when_the_others_are_lost_for_good() {
+async fn last_node_can_force_a_new_cluster_when_the_others_are_permanently_lost() {
     let mut world = World::of(3, 2).await;
     let [survivor, second, third] = [1, 2, 3].map(NodeId);
     for id in 1..=8 {
@@ -632,12 +635,12 @@ async fn the_last_node_goes_on_alone_when_the_others_are_lost_for_good() {
     world.survive(survivor).await.unwrap();
     world.start(survivor).await;
     let cluster = world.queue(survivor).cluster().borrow().clone();
-    assert!(cluster.members.keys().eq([&survivor]), "who comes back would be listened to");
+    assert!(cluster.members.keys().eq([&survivor]), "the lost nodes must no longer be members");
     assert!(cluster.placement.values().all(|placement| placement.voters == [survivor]));
     assert!(submit(&world, survivor, 9).await.is_ok());
     has_stored(&world, &(1..=9).collect()).await;
 
-    // New ones take the places of the others.
+    // New nodes can replace the lost ones.
     for lost in [second, third] {
         world.forget_address(lost);
     }
@@ -646,21 +649,21 @@ async fn the_last_node_goes_on_alone_when_the_others_are_lost_for_good() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_death_of_a_node_is_noticed_by_its_connections() {
+async fn node_failure_is_detected_by_its_closed_connections() {
     let mut world = World::of(3, 1).await;
     let (one, two) = (NodeId(1), NodeId(2));
     let peers = world.queue(one).peers();
-    // Everybody asks everybody for something now and then.
+    // All nodes call each other periodically, so a connection exists.
     let asked = convoy_state::api::Peers::channel(&*peers, two);
     assert!(asked.is_ok() && !peers.is_lost(two));
     world.kill(two).await;
-    world.until("its connections have ended", || peers.is_lost(two)).await;
+    world.until("the node's connections are closed", || peers.is_lost(two)).await;
     world.start(two).await;
-    world.until("there are new ones", || !peers.is_lost(two)).await;
+    world.until("the node is connected again", || !peers.is_lost(two)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_down_is_not_called_all_the_time() {
+async fn reconnection_attempts_to_a_failed_node_are_limited() {
     const WATCHED: u64 = 3;
     let mut world = World::of(3, 8).await;
     let victim = NodeId(3);
@@ -671,12 +674,13 @@ async fn a_node_that_is_down_is_not_called_all_the_time() {
     let before = world.dialled(victim);
     tokio::time::sleep(std::time::Duration::from_secs(WATCHED)).await;
     let calls = world.dialled(victim) - before;
-    // Ten groups try twice a second when they have waited for a while, and beat five times.
+    // After backing off, each of the ten groups retries twice per second, and heartbeats go out
+    // five times per second.
     assert!(calls < 150 * WATCHED, "{calls} connections tried in {WATCHED} seconds");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_former_leader_that_reaches_nobody_stops_at_once() {
+async fn isolated_former_leader_shuts_down_promptly() {
     let mut world = World::of(3, 1).await;
     let leader = world.leader(GroupId::partition(0)).unwrap();
     for node in world.ids() {
@@ -684,7 +688,7 @@ async fn a_former_leader_that_reaches_nobody_stops_at_once() {
     }
     world.start(leader).await;
     let stopping = tokio::time::timeout(std::time::Duration::from_secs(30), world.kill(leader));
-    assert!(stopping.await.is_ok(), "it waits for others to say who leads");
+    assert!(stopping.await.is_ok(), "shutdown waits for other nodes to report the leader");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -697,7 +701,7 @@ async fn a_new_node_that_never_came_up_has_no_vote() {
     let admit = Change::admit([1; 32], [1; 32], "127.0.0.1:1", "", 1, "");
     assert_eq!(queue.change(admit).await, Ok(Changed::Number(absent.0)));
     let follows = |group| world.figures(one, group).learners.contains(&absent);
-    world.until("it is to follow", || world.groups().into_iter().all(follows)).await;
+    world.until("the absent node is a learner in every group", || world.groups().into_iter().all(follows)).await;
     for group in world.groups() {
         let placement = queue.cluster().borrow().placement[&group].clone();
         assert!(placement.voters.contains(&absent));
@@ -720,11 +724,11 @@ async fn a_node_drains_while_a_new_one_never_comes_up() {
     let drain = Change::set_standing(first, Standing::Draining);
     assert_eq!(queue.change(drain).await, Ok(Changed::Done));
     let leads = |group: &GroupId| world.leader(*group) == Some(second);
-    world.until("the other one leads", || world.groups().iter().all(leads)).await;
+    world.until("the other node leads all groups", || world.groups().iter().all(leads)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_to_follow_votes_until_another_one_leads() {
+async fn leader_demoted_to_learner_keeps_its_vote_until_another_node_leads() {
     let world = World::of(3, 1).await;
     let group = GroupId::partition(0);
     let leader = world.leader(group).unwrap();
@@ -739,7 +743,7 @@ async fn a_leader_that_is_to_follow_votes_until_another_one_leads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replicas_that_answer_and_take_no_entries_do_not_count_and_stall_the_log() {
+async fn replicas_that_respond_but_accept_no_entries_do_not_count_and_stall_the_log() {
     let world = World::of(3, 1).await;
     world.ids().into_iter().for_each(|node| world.end_steward(node));
     let group = GroupId::partition(0);
@@ -756,7 +760,7 @@ async fn replicas_that_answer_and_take_no_entries_do_not_count_and_stall_the_log
 
     world.stick(followers[1]);
     tokio::select! {
-        result = submit(&world, leader, 2) => panic!("answered without a majority: {result:?}"),
+        result = submit(&world, leader, 2) => panic!("the submission completed without a quorum: {result:?}"),
         () = world.until("the log is stalled", || world.figures(leader, group).stalled) => {}
     }
 }

@@ -1,13 +1,13 @@
-//! The accounting files as the group's log carries them: fixed by the collector node's
-//! configuration, the same on every replica.
+//! The file layout: the definitions of the accounting files as stored in the group's log. It comes
+//! from the collector's configuration and is therefore the same on every replica.
 
 use convoy_config::settings::{AcctFile, AcctTarget};
 
 use crate::format::{columns, privacy};
 use crate::wire;
 
-/// Describes configured files, columns spelled out. Of two sections with the same target the first
-/// counts.
+/// Builds the layout of the configured files, with all columns resolved. If two sections have the
+/// same target, the first one wins.
 pub(crate) fn describe(files: &[AcctFile]) -> wire::Layout {
     let mut layout = wire::Layout { files: Vec::new() };
     for file in files.iter().map(describe_file) {

@@ -1,8 +1,9 @@
-//! Accounting after the store went back in time, as it does with `mtad --salvage`.
+//! Rewind detection: handles a store that was rolled back, as `mtad --salvage` does.
 //!
-//! The files are then ahead of the store. New entries reuse log indexes that the ledger counts as
-//! applied, and partitions both resend rows that are in the files and reuse their positions for new
-//! rows. Time tells them apart: whatever is new was made after the last entry in the files.
+//! The files are then ahead of the store. New entries reuse log indexes that the checkpoint counts
+//! as applied. Partitions resend rows that are already in the files, and also reuse their positions
+//! for new rows. Timestamps distinguish the cases: anything new was created after the last entry in
+//! the files.
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
@@ -11,11 +12,12 @@ use convoy_state::model::OutboxPosition;
 use crate::files::writer::Marks;
 use crate::wire;
 
-/// How many rewinds are remembered.
+/// Maximum number of rewinds that the checkpoint remembers.
 const REWINDS_MAX: usize = 8;
 
-/// Checks that an entry belongs to the history that the ledger knows, and otherwise makes the ledger
-/// continue with it. `marks` are those of the group's state before the entry. True when it rewound.
+/// Checks whether an entry continues the history that the checkpoint records. If not, records a
+/// rewind so that the checkpoint continues from this entry, and returns true. `marks` are the
+/// high-water marks in the group's state before the entry.
 pub(crate) fn follow(ledger: &mut wire::Ledger, index: u64, now: Timestamp, marks: &Marks) -> bool {
     let latest_ms = ledger.latest_ms.max(ledger.now_ms);
     let went_back = if index <= ledger.applied {
@@ -35,7 +37,7 @@ pub(crate) fn follow(ledger: &mut wire::Ledger, index: u64, now: Timestamp, mark
     went_back
 }
 
-/// Was this row written before a rewind?
+/// Whether this row was already written before a rewind.
 pub(crate) fn has_row(
     ledger: &wire::Ledger,
     partition: GroupId,

@@ -1,5 +1,5 @@
-//! What the accounting group applies its entries to: which rows are new is decided here, from the
-//! group's state; the archive writes them to this node's files.
+//! The state machine of the accounting group. It uses the group's state to decide which rows are
+//! new, and passes them to the file writer.
 
 use std::sync::Arc;
 
@@ -23,10 +23,10 @@ const LAYOUT_KEY: &[u8] = b"layout";
 const FOUNDING_KEY: &[u8] = b"founding";
 const MARK_PREFIX: &[u8] = b"mark/";
 const MARKS_END: &[u8] = b"mark0";
-/// More partitions than any cluster has.
+/// Scan limit for high-water marks, above the partition count of any cluster.
 const MARKS_MAX: usize = 1 << 16;
 
-/// The machine of [`GroupId::ACCOUNTING`].
+/// The state machine of [`GroupId::ACCOUNTING`].
 pub struct CollectorMachine(Collecting<SystemDisk>);
 
 impl CollectorMachine {
@@ -63,7 +63,7 @@ impl Machine for CollectorMachine {
     }
 
     fn live_bodies(&self) -> LiveBodies {
-        // Entries of this group come without bodies.
+        // Entries of this group have no message bodies.
         no_bodies
     }
 
@@ -76,14 +76,14 @@ impl Machine for CollectorMachine {
     }
 }
 
-/// The machine on any file system.
+/// The state machine's implementation, generic over the file system.
 pub(crate) struct Collecting<D: Disk> {
     archive: Archive<D>,
     board: Arc<Board>,
     founding: Option<u64>,
     layout: Arc<wire::Layout>,
     marks: Marks,
-    /// Pipes of the layout, and their rows until the entry is written.
+    /// The pipes of the layout. `pipe_rows` buffers their rows until the entry has been written.
     pipes: Vec<(Vec<String>, Format)>,
     pipe_rows: Vec<(Vec<String>, Vec<u8>)>,
 }
@@ -173,8 +173,8 @@ impl<D: Disk> Collecting<D> {
         Ok(Vec::new())
     }
 
-    /// Takes the rows of a batch that are new. A batch that begins beyond what is known leaves a
-    /// gap: nothing of it is taken, and its sender begins again where the mark is.
+    /// Appends the new rows of a batch to `rows`. A batch that starts beyond the high-water mark
+    /// would leave a gap, so it is ignored entirely and its sender restarts from the mark.
     fn take(&mut self, batch: &wire::Batch, rows: &mut Vec<Record>, changes: &mut dyn Changes) {
         let partition = wire::partition(batch.partition);
         let before = self.marks.get(&partition).copied().unwrap_or_default();
@@ -191,7 +191,7 @@ impl<D: Disk> Collecting<D> {
             match codec::read_record(&row.record) {
                 Ok(record) if self.archive.has_row(partition, at, &record) => {}
                 Ok(record) => rows.push(record),
-                Err(error) => error!("Accounting row {partition}:{}.{}: {error}.", at.index, at.n),
+                Err(error) => error!("cannot decode accounting row {partition}:{}.{}, skipping it: {error}", at.index, at.n),
             }
         }
         if mark > before {
@@ -242,11 +242,11 @@ fn read_marks(view: &dyn View) -> Result<Marks, MachineError> {
 }
 
 fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], MachineError> {
-    bytes.try_into().map_err(|_| MachineError::Inconsistent("a number of another size".into()))
+    bytes.try_into().map_err(|_| MachineError::Inconsistent("a stored number has the wrong length".into()))
 }
 
 fn unreadable(error: prost::DecodeError) -> MachineError {
-    MachineError::Inconsistent(format!("accounting entry: {error}"))
+    MachineError::Inconsistent(format!("cannot decode an accounting entry: {error}"))
 }
 
 #[cfg(test)]

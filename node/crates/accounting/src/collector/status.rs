@@ -1,5 +1,5 @@
-//! What the collector's parts know of each other: the machine writes it, the task that proposes,
-//! the service and the operators read it.
+//! Shared collector state. The state machine publishes it; the proposing task, the gRPC service and
+//! status commands read it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +15,13 @@ use crate::files::rotation::Rotations;
 use crate::files::writer::{Marks, Patience};
 use crate::wire;
 
-/// How long to wait before a file is tried again.
+/// Delay before a failed file operation is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// Shared between the machine and the rest.
+/// State shared between the state machine and the other accounting components.
 #[derive(Debug)]
 pub(crate) struct Board {
-    /// Tells this process's entries from others.
+    /// Random ID that distinguishes the entries proposed by this process from all others.
     pub proposer: u64,
     pub pipes: Pipes,
     pub integrity: Arc<Integrity>,
@@ -34,7 +34,7 @@ pub(crate) struct Board {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Standing {
     pub founding: Option<u64>,
-    /// The last entry that is in the files, and the latest time of any entry.
+    /// Index of the last entry written to the files. `now` is the latest timestamp of any entry.
     pub applied: u64,
     pub now: Timestamp,
     pub layout: Arc<wire::Layout>,
@@ -46,7 +46,7 @@ pub(crate) struct Standing {
 #[derive(Debug, Default)]
 struct Trouble {
     stopping: bool,
-    /// Why rows cannot be written now.
+    /// The error that currently prevents rows from being written.
     error: Option<String>,
 }
 
@@ -70,24 +70,25 @@ impl Board {
         *self.standing.lock() = standing;
     }
 
-    /// Why rows cannot be written, while they cannot.
+    /// The error that currently prevents rows from being written, if any.
     pub(crate) fn error(&self) -> Option<String> {
         self.trouble.lock().error.clone()
     }
 
-    /// Ends waiting for files that cannot be written.
+    /// Aborts the retries of failed file operations.
     pub(crate) fn stop(&self) {
         self.trouble.lock().stopping = true;
         self.stopped.notify_all();
     }
 }
 
-/// Waits for the operator to make room, until the node stops.
+/// A retry policy that keeps retrying until the node stops, giving the operator time to free disk
+/// space.
 pub(crate) struct UntilStopped(pub(crate) Arc<Board>);
 
 impl Patience for UntilStopped {
     fn failed(&mut self, what: &str) -> bool {
-        error!("Error in accounting: {what}; trying again in {} s.", RETRY_AFTER.as_secs());
+        error!("accounting is blocked: {what}; retrying in {} s", RETRY_AFTER.as_secs());
         let mut trouble = self.0.trouble.lock();
         trouble.error = Some(what.to_owned());
         if !trouble.stopping {
@@ -97,7 +98,7 @@ impl Patience for UntilStopped {
     }
 
     fn recovered(&mut self) {
-        info!("Accounting files can be written again.");
+        info!("accounting files can be written again");
         self.0.trouble.lock().error = None;
     }
 }

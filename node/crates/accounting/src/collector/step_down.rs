@@ -1,4 +1,5 @@
-//! A replica that cannot write must not be the collector: rows of all nodes would wait for it.
+//! Collector step-down. A replica that cannot write its files must not remain the collector,
+//! because the rows of all nodes would wait for it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +15,12 @@ use tracing::{info, warn};
 use super::status::Board;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How long writing may fail before another replica is asked to lead, and between two that are.
+/// How long writes may fail before leadership is transferred, and the interval between transfer
+/// attempts.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Hands the leadership of the accounting group over while this node cannot write its files.
+/// The task that transfers leadership of the accounting group when this node cannot write its
+/// files.
 pub(crate) struct GiveWay {
     pub board: Arc<Board>,
     pub groups: Arc<dyn Groups>,
@@ -50,16 +53,17 @@ impl GiveWay {
         let group = GroupId::ACCOUNTING;
         let figures = self.groups.figures();
         let of_group = |f: &&GroupFigures| f.group == group;
-        // Asked of Raft: a leader that cannot apply does not lead for anybody else.
+        // Use Raft's own view: a leader that cannot apply entries is not reported as leader to
+        // other components.
         if figures.iter().find(of_group).and_then(|f| f.leader) != Some(self.me) {
             return;
         }
         let Some(next) = self.groups.successors(group).first().copied() else {
-            return warn!("Accounting files cannot be written, and no other node can collect.");
+            return warn!("cannot write accounting files, and no other node can take over as collector");
         };
         match self.groups.transfer(group, next).await {
-            Ok(()) => info!("Accounting files cannot be written here: {next} is to collect rows."),
-            Err(reason) => warn!("Error handing accounting over to {next}: {reason}"),
+            Ok(()) => info!("cannot write accounting files, transferring the collector role to {next}"),
+            Err(reason) => warn!("cannot transfer the accounting collector role to {next}: {reason}"),
         }
     }
 }

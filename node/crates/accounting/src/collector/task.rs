@@ -1,12 +1,13 @@
-//! The task that turns what senders ask into entries of the accounting group, on the node that
-//! leads it.
+//! The collector task: batches requests into log entries of the accounting group. It is active on
+//! the group's leader.
 //!
-//! One entry is under way at a time; what arrives meanwhile goes into the next one together, so
-//! that the time of a commit is the time of gathering, and an idle collector answers at once.
+//! Only one entry is in flight at a time, and all requests that arrive in the meantime go into the
+//! next one. Batching thus adds no delay beyond the commit time, and an idle collector responds
+//! immediately.
 //!
-//! Nothing is decided from what a leader believes alone: it may have been replaced. The entry
-//! carries its clock and zone, and the state, the same on every replica, decides which rows are
-//! new, which founding counts, and that time does not run backwards.
+//! The leader decides nothing from its own view, because it may already have been replaced. The
+//! entry carries the leader's clock and time zone. The replicated state machine then decides which
+//! rows are new and which log ID is valid, and keeps time from running backwards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,22 +26,22 @@ use crate::export::webhook::Webhooks;
 use crate::files::rotation;
 use crate::wire;
 
-/// Requests that may wait.
+/// Capacity of the collector's request channel.
 pub(crate) const ASKS_MAX: usize = 256;
-/// Rows and bytes of one entry, which may go beyond by one batch.
+/// Row and byte limits of one entry. An entry may exceed them by one batch.
 const ENTRY_ROWS: usize = 4096;
 const ENTRY_BYTES: usize = 1 << 20;
-/// How often rotation by time and changes of the configuration are looked for.
+/// How often the collector checks for time-based rotation and configuration changes.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Gives the accounting files as configured now.
+/// Returns the layout of the accounting files in the current configuration.
 pub(crate) type LayoutSource = Arc<dyn Fn() -> Arc<wire::Layout> + Send + Sync>;
 
-/// Something to put into an entry, and who waits for it.
+/// A request to include in a log entry, with the channel for its response.
 pub(crate) enum Ask {
     Batch(wire::Batch, oneshot::Sender<Result<wire::CollectResponse, Status>>),
     Rotate(wire::Rotate, oneshot::Sender<Result<wire::Rotated, Status>>),
-    /// A web server has taken a batch.
+    /// A web server has accepted a webhook batch.
     Posted(wire::Posted, oneshot::Sender<Result<(), Status>>),
 }
 
@@ -53,7 +54,7 @@ pub(crate) struct Collector {
     pub stopping: watch::Receiver<bool>,
 }
 
-/// What goes into one entry.
+/// The requests that go into one log entry.
 #[derive(Default)]
 struct Gathered {
     batches: Vec<(wire::Batch, oneshot::Sender<Result<wire::CollectResponse, Status>>)>,
@@ -79,7 +80,8 @@ impl Gathered {
         }
     }
 
-    /// A rotation ends an entry, since an entry has one.
+    /// Whether the entry can take no more requests. An entry holds at most one rotation, so a
+    /// rotation fills it.
     const fn is_full(&self) -> bool {
         self.rotate.is_some() || self.rows >= ENTRY_ROWS || self.bytes >= ENTRY_BYTES
     }
@@ -90,7 +92,7 @@ impl Gathered {
 
     fn refuse(self) {
         for (_, answer) in self.batches {
-            // Whoever asked may have gone.
+            // The requester may have gone away.
             let _ = answer.send(Err(not_collector()));
         }
         if let Some((_, answer)) = self.rotate {
@@ -102,7 +104,7 @@ impl Gathered {
     }
 }
 
-/// What a sender is told that must look for the collector elsewhere.
+/// The error that makes a sender look for the collector on another node.
 pub(crate) fn not_collector() -> Status {
     Status::unavailable("this node is not the accounting collector")
 }
@@ -132,7 +134,7 @@ impl Collector {
         self.rest();
     }
 
-    /// Whoever collects next feeds programs and web servers.
+    /// Stops pipes and webhooks; the next collector takes them over.
     fn rest(&self) {
         self.board.pipes.set(&wire::Layout::default());
         self.webhooks.set(&wire::Layout::default());
@@ -150,7 +152,8 @@ impl Collector {
         let standing = self.board.standing();
         let now = Timestamp::now();
         let utc_offset_s = now.local().offset().seconds();
-        // The first entry of all names the log, even when no file is configured.
+        // The very first entry assigns the log's ID, so it is proposed even if no file is
+        // configured.
         let new_layout = (standing.founding.is_none() || *layout != *standing.layout)
             .then(|| wire::Layout::clone(&layout));
         let due = standing.rotations.due(now, utc_offset_s);
@@ -175,8 +178,9 @@ impl Collector {
         }
     }
 
-    /// Proposes an entry. False when it is not known to be applied: another node leads, or this one
-    /// stops. Without a majority a leader waits, and its senders leave it for the next one.
+    /// Proposes an entry. Returns false if it is not known to be applied, because this node lost
+    /// leadership or is stopping. A leader without a quorum keeps waiting here, and its senders
+    /// switch to the next leader.
     async fn commit(&self, entry: &wire::Entry) -> bool {
         let mut stopping = self.stopping.clone();
         let mut tick = interval(TICK);
@@ -195,7 +199,8 @@ impl Collector {
         }
     }
 
-    /// The entry is applied: the board tells what became of each batch.
+    /// Responds to the requests of an applied entry. The published high-water marks show the
+    /// outcome of each batch.
     fn answer(&self, gathered: Gathered, rotated: Option<Result<wire::Rotated, Status>>) {
         let standing = self.board.standing();
         for (batch, answer) in gathered.batches {
@@ -211,7 +216,8 @@ impl Collector {
     }
 }
 
-/// Where the collector stands in a partition, for a sender that has sent up to `last`.
+/// Builds the response for a sender that has sent rows up to `last`: the partition's high-water
+/// mark, and whether the sender must rewind to it.
 pub(crate) fn stands(
     standing: &Standing,
     partition: u32,

@@ -1,7 +1,8 @@
-//! Pipes: programs that are fed rows on their standard input, on the collector only.
+//! Accounting pipes: external programs that receive rows on their standard input. They run only on
+//! the collector.
 //!
-//! A program may be slow, end or not start; rows that it cannot take are lost to it (files have
-//! them), and accounting goes on.
+//! A program may be slow, exit or fail to start. Rows that it cannot take are dropped for that pipe
+//! (the files still have them), and accounting continues.
 
 use std::collections::HashMap;
 use std::process::Stdio;
@@ -19,12 +20,12 @@ use tracing::{error, warn};
 use crate::format::row::Format;
 use crate::wire;
 
-/// Bytes of rows that may wait for one program: a burst of some 200,000 deliveries.
+/// Maximum bytes of rows buffered for one program, enough for a burst of about 200,000 deliveries.
 const WAITING_BYTES_MAX: usize = 64 << 20;
-/// How long a program may take to end after its input has ended.
+/// How long a program may take to exit after its input is closed.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The programs that run now.
+/// The pipe programs that are currently running.
 #[derive(Debug, Default)]
 pub(crate) struct Pipes {
     running: Mutex<HashMap<Vec<String>, Feed>>,
@@ -52,8 +53,8 @@ impl Feed {
 }
 
 impl Pipes {
-    /// Starts the pipes of the layout that do not run yet, and ends those that are not in it or
-    /// have changed. Must be called on the runtime.
+    /// Starts the pipes of the layout that are not running yet, and stops those that were removed
+    /// or changed. Must be called inside the Tokio runtime.
     pub(crate) fn set(&self, layout: &wire::Layout) {
         let wanted = |d: &wire::AcctFile| layout.files.iter().any(|file| file == d);
         let mut running = self.running.lock();
@@ -63,7 +64,7 @@ impl Pipes {
         }
     }
 
-    /// Hands a row over. It is lost when the program does not run or is too slow.
+    /// Queues a row for a program. The row is dropped if the program is not running or is too slow.
     pub(crate) fn feed(&self, command: &[String], row: Vec<u8>) {
         let running = self.running.lock();
         if let Some(feed) = running.get(command) {
@@ -90,7 +91,7 @@ fn start(file: &wire::AcctFile) -> Feed {
 }
 
 struct Pipe {
-    /// For the log.
+    /// The command line, for log messages.
     name: String,
     command: Vec<String>,
     header: Vec<u8>,
@@ -101,11 +102,11 @@ struct Pipe {
     lost: Arc<AtomicU64>,
 }
 
-/// Why a program takes no more rows.
+/// Why a program stopped receiving rows.
 enum End {
     /// The configuration or the leadership changed.
     Closed,
-    /// What was being done, and why it failed.
+    /// The operation that failed, and the error.
     Failed(&'static str, String),
 }
 
@@ -114,7 +115,7 @@ impl Pipe {
         loop {
             match self.feed_once().await {
                 End::Closed => return,
-                End::Failed(doing, why) => error!("Error {doing} \"{}\": {why}", self.name),
+                End::Failed(doing, why) => error!("error {doing} \"{}\": {why}", self.name),
             }
             if !self.lose_meanwhile().await {
                 return;
@@ -122,14 +123,14 @@ impl Pipe {
         }
     }
 
-    /// The next row that waits; none when there will be no more.
+    /// Waits for the next buffered row. Returns `None` once the pipe is closed.
     async fn next(&mut self) -> Option<Vec<u8>> {
         let row = self.rows.recv().await?;
         self.waiting_bytes.fetch_sub(row.len(), Ordering::Relaxed);
         Some(row)
     }
 
-    /// Starts the program and feeds it until it ends.
+    /// Starts the program and feeds it rows until it fails or the pipe is closed.
     async fn feed_once(&mut self) -> End {
         let (mut child, mut input) = match self.spawn() {
             Ok(started) => started,
@@ -151,7 +152,7 @@ impl Pipe {
         }
         drop(input);
         if timeout(END_TIMEOUT, child.wait()).await.is_err() {
-            warn!("\"{}\" did not end with its input and is killed.", self.name);
+            warn!("\"{}\" did not exit after its input was closed, killing it", self.name);
         }
         End::Closed
     }
@@ -177,11 +178,12 @@ impl Pipe {
         match written.await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(e)) => Err(e.to_string()),
-            Err(_) => Err(format!("not read within {} s", self.write_timeout.as_secs())),
+            Err(_) => Err(format!("the program did not read its input within {} s", self.write_timeout.as_secs())),
         }
     }
 
-    /// A write failed: the program may have told why by its exit status.
+    /// Handles a failed write. Waits briefly for the program's exit status, which may explain the
+    /// failure.
     async fn broken(&self, mut child: Child, why: String) -> End {
         match timeout(Duration::from_secs(1), child.wait()).await {
             Ok(Ok(status)) => End::Failed("writing to", format!("{why} ({status})")),
@@ -189,7 +191,8 @@ impl Pipe {
         }
     }
 
-    /// Waits for the next start; rows go nowhere. False when the pipe is to end.
+    /// Discards rows until the retry interval has passed. Returns false if the pipe has been
+    /// closed.
     async fn lose_meanwhile(&mut self) -> bool {
         let pause = sleep(self.retry_interval);
         tokio::pin!(pause);
@@ -207,7 +210,7 @@ impl Pipe {
     fn report_lost(&self) {
         let lost = self.lost.swap(0, Ordering::Relaxed);
         if lost > 0 {
-            warn!("{lost} accounting records were not given to \"{}\".", self.name);
+            warn!("{lost} accounting records could not be passed to \"{}\" and were dropped", self.name);
         }
     }
 }
@@ -239,7 +242,7 @@ mod tests {
         wire::Layout { files: vec![file] }
     }
 
-    /// Waits until the script has written this to its output; every change is looked at.
+    /// Polls the script's output until it equals `expected`.
     async fn output_becomes(directory: &Path, expected: &str) {
         let path = directory.join("out");
         let wait = async {
@@ -252,7 +255,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_gets_the_header_and_the_rows_and_then_its_end() {
+    async fn program_receives_the_header_then_the_rows_then_eof() {
         let directory = tempfile::tempdir().unwrap();
         let command = script(directory.path(), "cat > \"$1\"; echo end >> \"$1\"");
         let pipes = Pipes::default();
@@ -267,9 +270,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_that_ends_is_started_again_with_a_header() {
+    async fn program_that_exits_is_restarted_with_a_header() {
         let directory = tempfile::tempdir().unwrap();
-        // The first run takes one line and fails.
+        // The first run reads one line and fails.
         let command = script(
             directory.path(),
             "if [ -e \"$1\" ]; then exec cat >> \"$1\"; fi; head -n 1 > \"$1\"; exit 3",
@@ -296,7 +299,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_that_does_not_read_loses_rows_and_blocks_nobody() {
+    async fn program_that_does_not_read_loses_rows_without_blocking() {
         let directory = tempfile::tempdir().unwrap();
         let command = script(directory.path(), "exec sleep 1000");
         let pipes = Pipes::default();
@@ -305,6 +308,6 @@ mod tests {
             pipes.feed(&command, vec![b'x'; 1 << 20]);
         }
         let lost = pipes.running.lock()[&command].lost.load(Ordering::Relaxed);
-        assert!(lost > 0, "the queue has no end");
+        assert!(lost > 0, "the buffer is unbounded");
     }
 }

@@ -1,9 +1,9 @@
-//! Webhooks: batches of records are posted to web servers, by the collector only.
+//! Accounting webhooks: the collector posts batches of records to web servers.
 //!
-//! A batch is a finished file on every replica, so it outlives the collector. When the web server
-//! has taken it, an entry of the group's log removes it everywhere; a collector that dies before
-//! that entry leaves the batch to the next one, which posts it again. Nobody waits for a web server
-//! but its own batches. How to speak HTTP is not known here.
+//! A batch is a finished file on every replica, so it survives the loss of the collector. Once the
+//! web server has accepted it, an entry in the group's log removes it everywhere. If the collector
+//! fails before that entry, the next collector posts the batch again. A slow web server delays only
+//! its own batches. The HTTP client is implemented elsewhere.
 
 mod backlog;
 mod poster;
@@ -24,51 +24,51 @@ use crate::collector::status::Board;
 use crate::collector::task::Ask;
 use crate::wire;
 
-/// The way to the web servers of accounting files.
+/// The HTTP client that posts to the webhooks of accounting files.
 pub trait WebServers: Send + Sync + 'static {
-    /// Posts a batch to the web server of the file that is configured as `path`. An error, as a
-    /// phrase with the server's address, means that it is not known to have the batch.
+    /// Posts a batch to the webhook of the file configured as `path`. An error means that the
+    /// server is not known to have received the batch; its text includes the server's address.
     fn post<'a>(&'a self, path: &'a str, batch: Batch) -> BoxFuture<'a, Result<Answer, String>>;
 }
 
-/// What is posted.
+/// A batch of records to post.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// The name of its file, for the log.
+    /// The name of the batch's file, for log messages.
     pub name: String,
-    /// The same for the same batch, whoever posts it how often, and never for another one.
+    /// The idempotency key: unique to this batch, and the same on every node and for every retry.
     pub key: String,
-    /// What kind of text it is.
+    /// The media type of the body.
     pub media_type: &'static str,
-    /// The content of its file.
+    /// The content of the batch's file.
     pub body: Bytes,
 }
 
-/// What a web server answered.
+/// The HTTP response of a web server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Answer {
-    /// The status code.
+    /// The HTTP status code.
     pub status: u16,
-    /// The answer as a phrase with the server's address.
+    /// A description of the response that includes the server's address.
     pub text: String,
-    /// How long it wants to be left alone.
+    /// The delay that the server requested with `Retry-After`.
     pub retry_after: Option<Duration>,
 }
 
-/// How posting the records of one file goes.
+/// Statistics of one file's webhook.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PostFigures {
-    /// Finished batches that the web server does not have.
+    /// Number of finished batches that have not been posted yet.
     pub waiting: u64,
-    /// Batches that it took since this node began to post.
+    /// Number of batches accepted since this node started posting.
     pub posted: u64,
-    /// When it took the last one.
+    /// When the web server last accepted a batch.
     pub posted_at: Option<Timestamp>,
-    /// Since when it does not take all, and the last reason.
+    /// If posts are failing: the time of the first failure, and the latest error.
     pub failing: Option<(Timestamp, String)>,
 }
 
-/// Who posts now, by configured path.
+/// The running webhook tasks, keyed by configured path.
 pub(crate) struct Webhooks {
     board: Arc<Board>,
     asks: mpsc::Sender<Ask>,
@@ -82,7 +82,7 @@ struct Running {
     task: JoinHandle<()>,
 }
 
-/// A post that is under way is given up: the web server gets the batch again.
+/// Aborts any request in flight; the batch will be posted again.
 impl Drop for Running {
     fn drop(&mut self) {
         self.task.abort();
@@ -98,8 +98,8 @@ impl Webhooks {
         Self { board, asks, web, running: Mutex::default() }
     }
 
-    /// Begins to post the webhooks of the layout, and ends with those that are not in it or have
-    /// changed. Must be called on the runtime.
+    /// Starts the webhooks of the layout that are not running yet, and stops those that were
+    /// removed or changed. Must be called inside the Tokio runtime.
     pub(crate) fn set(&self, layout: &wire::Layout) {
         let mut running = self.running.lock();
         running.retain(|_, one| layout.files.contains(&one.definition));
@@ -121,7 +121,7 @@ impl Webhooks {
         Running { definition: file.clone(), figures, task: tokio::spawn(poster.run()) }
     }
 
-    /// How posting goes, by configured path; empty where another node posts.
+    /// Webhook statistics by configured path. Empty if another node is the collector.
     pub(crate) fn figures(&self) -> HashMap<String, PostFigures> {
         let running = self.running.lock();
         running.iter().map(|(path, one)| (path.clone(), one.figures.lock().clone())).collect()

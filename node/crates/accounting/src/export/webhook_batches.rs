@@ -1,9 +1,9 @@
-//! Batches for a web server on their way: the finished files of a series that it does not have yet.
+//! Pending webhook batches: the finished files of a series that have not been posted yet.
 //!
-//! They are what lies in the directory between the first batch and the one being written. The
-//! ledger names those two, and holds checksums of only the newest, so that its size is bounded while
-//! the server is away; a batch that was posted is removed by an entry of the group's log, on every
-//! replica.
+//! They are the files in the directory between the first batch and the open one. The checkpoint
+//! records only those two names and the checksums of the newest batches, so its size stays bounded
+//! while the web server is down. Once a batch is posted, an entry in the group's log removes it on
+//! every replica.
 
 use std::collections::HashMap;
 use std::io;
@@ -13,21 +13,21 @@ use crate::files::disk::Disk;
 use crate::files::naming::Naming;
 use crate::wire;
 
-/// Day and number in the name of a file, in whose order files are written.
+/// The date and number in a file name. Files are written in this order.
 type Turn = (String, u64);
 
-/// Which files of a series are such batches.
+/// The range of files in a series that are pending webhook batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Staged {
     naming: Naming,
     first: Turn,
-    /// The turn of the next file; whatever has it is not finished.
+    /// Date and number of the next file to be created; the exclusive end of the range.
     next: Turn,
     open: Option<String>,
 }
 
 impl Staged {
-    /// None when the files are not for a web server.
+    /// Returns `None` if the series does not belong to a webhook.
     pub(crate) fn of(base: &Path, series: &wire::Series) -> Option<Self> {
         let naming = Naming::new(base, &series.path);
         let first = turn(&naming, &series.posts_from)?;
@@ -36,18 +36,18 @@ impl Staged {
         Some(Self { naming, first, next, open })
     }
 
-    /// Is this the name of a finished batch?
+    /// Whether `name` is the name of a finished batch.
     pub(crate) fn holds(&self, name: &str) -> bool {
         let is_open = self.open.as_deref() == Some(name);
         !is_open && turn(&self.naming, name).is_some_and(|t| self.first <= t && t < self.next)
     }
 
-    /// Where they are.
+    /// The directory that holds the batches.
     pub(crate) fn directory(&self) -> &Path {
         &self.naming.directory
     }
 
-    /// Their names, the oldest first.
+    /// Lists the names of the batches, oldest first.
     pub(crate) fn list(&self, disk: &impl Disk) -> io::Result<Vec<String>> {
         let listed = match disk.list(&self.naming.directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
@@ -64,14 +64,15 @@ fn turn(naming: &Naming, name: &str) -> Option<Turn> {
     naming.parts(name).map(|(date, number)| (date.to_owned(), number))
 }
 
-/// Names all batches in a ledger that is to tell which files there are.
+/// Adds all pending batches on disk to a copy of the checkpoint, for callers that need the complete
+/// list of files.
 pub(crate) fn tell_all(disk: &impl Disk, base: &Path, ledger: &mut wire::Ledger) -> io::Result<()> {
     for series in &mut ledger.series {
         let Some(staged) = Staged::of(base, series) else { continue };
         let known = series.closed.drain(..).filter(|file| file.checksum.is_some());
         let mut known: HashMap<_, _> = known.map(|file| (file.name.clone(), file)).collect();
         for name in staged.list(disk)? {
-            // One that has just been posted is gone.
+            // The batch may just have been posted and removed.
             let Some(length_bytes) = disk.length(&staged.directory().join(&name))? else {
                 continue;
             };
@@ -89,7 +90,7 @@ mod tests {
     use crate::files::memory_disk::MemoryDisk;
 
     #[test]
-    fn batches_are_finished_files_from_the_first_one_on() {
+    fn pending_batches_are_the_finished_files_from_the_first_batch_on() {
         let mut disk = MemoryDisk::new(1);
         let base = Path::new("/base");
         let mut series = wire::Series {
@@ -112,7 +113,7 @@ mod tests {
             "h-2026-01-01-9999.csv",
             "h-2026-01-02-0010.csv",
             "h-2026-01-02-0011.csv",
-            // Begun, and not in the ledger yet.
+            // Created, but not in the checkpoint yet.
             "h-2026-01-02-0012.csv",
             "h-2026-01-03-0000.csv",
             "other-2026-01-02-0000.csv",
@@ -123,7 +124,7 @@ mod tests {
         let expected = ["h-2026-01-01-9999.csv", "h-2026-01-01-10000.csv", "h-2026-01-02-0010.csv"];
         assert_eq!(staged.list(&disk).expect("a list"), expected);
         let mut ledger = wire::Ledger { series: vec![series], ..wire::Ledger::default() };
-        tell_all(&disk, base, &mut ledger).expect("a ledger");
+        tell_all(&disk, base, &mut ledger).expect("the batches can be listed");
         let told: Vec<_> = ledger.series[0].closed.iter().map(|f| f.name.as_str()).collect();
         assert_eq!(told, expected);
     }

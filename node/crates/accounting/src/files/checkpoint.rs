@@ -1,5 +1,7 @@
-//! The collector's ledger on disk: two slots with the same content, written one after the other.
-//! One of them is whole after any crash, and either one restores the other when it is damaged.
+//! Checkpoint storage. The checkpoint (`wire::Ledger`) records what the accounting files contain.
+//! It is kept in two identical slots, `ledger.0` and `ledger.1`, which are written one after the
+//! other. One slot is therefore intact after any crash, and a damaged slot can be restored from the
+//! other.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,20 +15,20 @@ use super::disk::{Disk, Mode};
 use super::integrity::{MISMATCH, MISSING};
 use crate::wire;
 
-/// Sequence number, length of the ledger, checksum of both and the ledger.
+/// Size of a slot's header: the sequence number, the checkpoint's length, and a checksum.
 const HEAD_BYTES: usize = 16;
 
-/// Where the ledger is kept, and what was written last.
+/// The two on-disk slots of the checkpoint, and the content last written to them.
 #[derive(Debug)]
 pub(crate) struct LedgerSlots {
     directory: PathBuf,
     sequence: u64,
-    /// What both slots should hold; empty before the first write.
+    /// The expected content of both slots; empty before the first write.
     bytes: Vec<u8>,
 }
 
 impl LedgerSlots {
-    /// Reads the newer of the two slots that is whole. Without any, the ledger is empty.
+    /// Reads the newest intact slot. If neither slot is intact, the checkpoint is empty.
     pub(crate) fn load(disk: &impl Disk, directory: PathBuf) -> io::Result<(Self, wire::Ledger)> {
         let read = |slot| read_slot(disk, &directory.join(slot_name(slot)));
         let newest = [read(0)?, read(1)?].into_iter().flatten().max_by_key(|slot| slot.0);
@@ -35,11 +37,11 @@ impl LedgerSlots {
         Ok((Self { directory, sequence, bytes: bytes.unwrap_or_default() }, ledger))
     }
 
-    /// Writes the ledger to both slots.
+    /// Writes the checkpoint to both slots.
     pub(crate) fn store(&mut self, disk: &mut impl Disk, ledger: &wire::Ledger) -> io::Result<()> {
         let sequence = self.sequence + 1;
         let bytes = encode(sequence, ledger);
-        // Older releases write only the first of these.
+        // Older releases write only the first of these two slots.
         for slot in [sequence % 2, self.sequence % 2] {
             write_slot(disk, &self.directory.join(slot_name(slot)), &bytes)?;
         }
@@ -47,14 +49,15 @@ impl LedgerSlots {
         Ok(())
     }
 
-    /// Rewrites a slot that is damaged, which it reports, or that holds an earlier ledger.
+    /// Rewrites any slot that is damaged or holds an older checkpoint. Damage is also reported to
+    /// `damage`.
     pub(crate) fn check(&self, disk: &mut impl Disk, damage: &DamageLog) {
         if self.bytes.is_empty() {
             return;
         }
         for path in [0, 1].map(|slot| self.directory.join(slot_name(slot))) {
             if disk.read(&path).is_ok_and(|bytes| bytes.as_ref() == Some(&self.bytes)) {
-                // A later write may have done what a failed repair could not.
+                // The slot is intact. If an earlier repair failed, a later write has fixed it.
                 damage.repaired(&path);
                 continue;
             }
@@ -67,13 +70,13 @@ impl LedgerSlots {
             }
             match write_slot(disk, &path, &self.bytes) {
                 Ok(()) => damage.repaired(&path),
-                Err(error) => warn!("Error writing {}: {error}", path.display()),
+                Err(error) => warn!("cannot write {}: {error}", path.display()),
             }
         }
     }
 }
 
-/// The ledger in a slot with its number, or what is wrong with the slot.
+/// Reads a slot. Returns its sequence number and checkpoint, or a description of its damage.
 fn read_slot(
     disk: &impl Disk,
     path: &Path,
@@ -81,7 +84,7 @@ fn read_slot(
     match disk.read(path) {
         Ok(bytes) => Ok(bytes.ok_or(MISSING).and_then(|bytes| decode(&bytes).ok_or(MISMATCH))),
         Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => {
-            Ok(Err("it cannot be read"))
+            Ok(Err("the file cannot be read"))
         }
         Err(error) => Err(error),
     }
@@ -100,10 +103,10 @@ fn slot_name(slot: u64) -> String {
     format!("ledger.{slot}")
 }
 
-/// The ledger with its number and a checksum over both.
+/// Encodes a checkpoint with its sequence number and a checksum over both.
 pub(crate) fn encode(sequence: u64, ledger: &wire::Ledger) -> Vec<u8> {
     let body = ledger.encode_to_vec();
-    let length = u32::try_from(body.len()).expect("a ledger is far below 4 GiB");
+    let length = u32::try_from(body.len()).expect("a checkpoint is far smaller than 4 GiB");
     let mut bytes = Vec::with_capacity(HEAD_BYTES + body.len());
     bytes.extend(sequence.to_be_bytes());
     bytes.extend(length.to_be_bytes());
@@ -112,7 +115,7 @@ pub(crate) fn encode(sequence: u64, ledger: &wire::Ledger) -> Vec<u8> {
     bytes
 }
 
-/// The ledger with its number; nothing when it is not whole.
+/// Decodes a sequence number and checkpoint. Returns `None` if the data is truncated or corrupt.
 pub(crate) fn decode(bytes: &[u8]) -> Option<(u64, wire::Ledger)> {
     let (head, rest) = bytes.split_at_checked(HEAD_BYTES)?;
     let sequence = u64::from_be_bytes(head[..8].try_into().ok()?);
@@ -138,7 +141,7 @@ mod tests {
     use crate::files::disk::SystemDisk;
 
     #[test]
-    fn a_torn_slot_leaves_the_other_one() {
+    fn torn_slot_falls_back_to_the_other_slot() {
         let directory = tempfile::tempdir().unwrap();
         let place = || directory.path().to_owned();
         let ledger = |applied| wire::Ledger { applied, ..wire::Ledger::default() };

@@ -1,5 +1,5 @@
-//! What the collector needs of a file system. Every change is on stable storage when it returns, but
-//! for `write_unsynced`.
+//! File system abstraction for the accounting files. Every change is on stable storage when the
+//! call returns, except for `write_unsynced`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -9,78 +9,83 @@ use std::time::UNIX_EPOCH;
 
 use convoy_base::clock::Timestamp;
 
-/// A file system. Clones are the same one.
+/// A file system. Clones refer to the same file system.
 pub(crate) trait Disk: Clone + Send + Sync + 'static {
-    /// A file that is held: it stays readable when it is renamed or removed.
+    /// An open file, which stays readable after it is renamed or removed.
     type Held: Held;
 
-    /// A word to other nodes on this machine; it ends when it is dropped.
+    /// A directory lock that other nodes on this machine can detect. Dropping it releases the lock.
     type Claim: Send + 'static;
 
-    /// Says that this node writes to a directory; nothing when that is not there.
+    /// Takes a shared lock to show that this node writes to a directory. Returns `None` if the
+    /// directory does not exist.
     fn claim(&self, directory: &Path) -> io::Result<Option<Self::Claim>>;
 
-    /// Does no other node write to a claimed directory?
+    /// Whether this node is the only one that holds a lock on the directory.
     fn is_alone(&self, claim: &Self::Claim) -> io::Result<bool>;
 
-    /// Takes hold of a file; nothing when it is not there.
+    /// Opens a file for reading. Returns `None` if it does not exist.
     fn hold(&self, path: &Path) -> io::Result<Option<Self::Held>>;
 
-    /// The length of a file in bytes; nothing when it is not there.
+    /// The length of a file in bytes, or `None` if it does not exist.
     fn length(&self, path: &Path) -> io::Result<Option<u64>>;
 
-    /// The content of a small file; nothing when it is not there.
+    /// The content of a small file, or `None` if it does not exist.
     fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>>;
 
-    /// Makes a file with this content, in place of what has that name. Makes its directory first.
+    /// Creates a file with this content, replacing any existing file. Creates the directory if
+    /// necessary.
     fn create(&mut self, path: &Path, content: &[u8], mode: Mode) -> io::Result<()>;
 
-    /// Extends a file with zeros to at least `length` bytes. Makes it when it is not there.
+    /// Extends a file with zeros to at least `length` bytes. Creates the file if it does not exist.
     fn pad(&mut self, path: &Path, length: u64, mode: Mode) -> io::Result<()>;
 
-    /// Writes over a file; a crash may leave old bytes behind the new ones. The file keeps its place on
-    /// the disk, which has less to do than for a new one. `NotFound` when it is not there.
+    /// Overwrites a file in place, which is cheaper than creating a new one because the file keeps
+    /// its disk blocks. A crash may leave old bytes after the new ones. Fails with `NotFound` if
+    /// the file does not exist.
     fn overwrite(&mut self, path: &Path, bytes: &[u8]) -> io::Result<()>;
 
-    /// Writes at `at`. What is there already stays if it is the same, as far as both go: who follows
-    /// the file has read it. Anything else is dropped. `UnexpectedEof` when the file is shorter,
-    /// `NotFound` when it is not there: somebody else changed it.
+    /// Writes `bytes` at offset `at` and syncs them. Existing data from that offset on is kept if
+    /// it matches where the two overlap, because a process tailing the file has already read it;
+    /// otherwise it is truncated. Fails with `UnexpectedEof` if the file is shorter than `at` and
+    /// with `NotFound` if it does not exist; both mean that another process changed it.
     fn write_at(&mut self, path: &Path, at: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// The same, for bytes that can be read at once and may be lost when the machine fails.
+    /// Like `write_at`, but without fsync: the bytes are readable immediately but may be lost if
+    /// the machine fails.
     fn write_unsynced(&mut self, path: &Path, at: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Gives a file another name, in a directory that is made when it is missing. `NotFound` when
-    /// the file is not there.
+    /// Renames a file, creating the target directory if necessary. Fails with `NotFound` if the
+    /// file does not exist.
     fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Removes a file, if it is there.
+    /// Removes a file if it exists.
     fn remove(&mut self, path: &Path) -> io::Result<()>;
 
-    /// Names of a directory and when each was last written.
+    /// Lists the names in a directory with their modification times.
     fn list(&self, directory: &Path) -> io::Result<Vec<(String, Timestamp)>>;
 }
 
-/// A file that is held.
+/// A file that is open for reading.
 pub(crate) trait Held: Send + 'static {
-    /// Its length in bytes now.
+    /// The file's current length in bytes.
     fn length(&self) -> io::Result<u64>;
 
-    /// `length` bytes from `at` on. `UnexpectedEof` when the file ends before.
+    /// Reads `length` bytes at offset `at`. Fails with `UnexpectedEof` if the file is too short.
     fn read_at(&self, at: u64, length: usize) -> io::Result<Vec<u8>>;
 }
 
-/// Who may read a file.
+/// The read permissions of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// Owner and group.
+    /// Readable by owner and group.
     Group,
-    /// Everybody: `world-readable`.
+    /// Readable by all users (`world-readable`).
     World,
 }
 
-/// The file system of this machine. Keeps no file open that it writes: it may be renamed or removed at any time,
-/// and rows must not go where nobody finds them.
+/// The real file system. Files are reopened for every write, because they may be renamed or removed
+/// at any time, and rows must not be written to a file that can no longer be found.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SystemDisk;
 
@@ -108,7 +113,7 @@ impl Disk for SystemDisk {
 
     fn is_alone(&self, claim: &File) -> io::Result<bool> {
         let alone = claim.try_lock().is_ok();
-        // Either way the shared lock is gone now.
+        // The attempt released the shared lock whether or not it succeeded, so take it again.
         claim.try_lock_shared()?;
         Ok(alone)
     }
@@ -153,7 +158,8 @@ impl Disk for SystemDisk {
     }
 
     fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        // Checked first, so that `NotFound` means this file and not the directory.
+        // Checked first, so that `NotFound` refers to the source file and not to the target
+        // directory.
         fs::metadata(from)?;
         fs::create_dir_all(parent(to))?;
         fs::rename(from, to)?;
@@ -169,7 +175,7 @@ impl Disk for SystemDisk {
         let mut found = Vec::new();
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
-            // It may be removed while the others are looked at.
+            // The entry may be removed while the directory is being listed.
             let Some(metadata) = absent_is_none(entry.metadata())? else { continue };
             let since = metadata.modified()?.duration_since(UNIX_EPOCH);
             let millis = u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
@@ -179,7 +185,7 @@ impl Disk for SystemDisk {
     }
 }
 
-/// Opens or makes a file, lets `fill` write it, and syncs it with its directory.
+/// Opens or creates a file, lets `fill` write it, and syncs the file and its directory.
 fn make(
     path: &Path,
     mode: Mode,
@@ -196,11 +202,11 @@ fn make(
         OpenOptions::new().write(true).create(true).truncate(truncate).mode(bits).open(path)?;
     fill(&file)?;
     if mode == Mode::World {
-        // The process's umask does not decide what the configuration does.
+        // The process's umask must not override `world-readable`.
         file.set_permissions(fs::Permissions::from_mode(bits))?;
     }
     file.sync_all()?;
-    // Also when it has been there: an earlier try may have failed just here.
+    // Sync even if the file already existed: an earlier attempt may have failed at this step.
     sync_directory(directory)
 }
 

@@ -1,8 +1,8 @@
-//! The transfer of a good copy of an accounting file from one replica to another.
+//! Replica-to-replica transfer of accounting files, used to repair a damaged file from a good copy.
 //!
-//! The receiver names the length and checksum that it expects, and the sender verifies its own file
-//! against them before it sends anything. The receiver overwrites its file in place, because the
-//! archive may be appending to it and other programs may be following it.
+//! The receiver states the length and checksum that it expects, and the sender verifies its own
+//! file against them before sending anything. The receiver overwrites its file in place, because
+//! the file writer may be appending to it and other processes may be tailing it.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -29,9 +29,10 @@ pub use crate::wire::accounting_files_server::AccountingFilesServer;
 
 /// How long a replica may take to accept the call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long it may take to send a chunk; it verifies the whole file before the first one.
+/// How long a replica may take to send a chunk. It verifies the whole file before sending the first
+/// one.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
-/// Chunks between the disk and the connection.
+/// Number of chunks buffered between the disk and the connection.
 const CHUNKS_AHEAD: usize = 4;
 
 type Chunks = mpsc::Sender<Result<wire::FileChunk, Status>>;
@@ -54,7 +55,7 @@ impl wire::accounting_files_server::AccountingFiles for FileService {
         let (service, request) = (self.clone(), request.into_inner());
         spawn_blocking(move || {
             if let Err(status) = service.send(&request, &chunks) {
-                // The caller may have gone.
+                // The caller may have disconnected.
                 let _ = chunks.blocking_send(Err(status));
             }
         });
@@ -90,7 +91,8 @@ impl FileService {
         Ok(None)
     }
 
-    /// Where the file may be, in the order in which it moves. Only accounting files are served.
+    /// The possible paths of the file: its original directory first, then its `move-to` directory.
+    /// Empty unless the request names an accounting file.
     fn places(&self, request: &wire::FetchRequest) -> Vec<PathBuf> {
         let layout = self.board.standing().layout;
         let mut files = layout.files.iter().filter(|file| file.command.is_empty());
@@ -111,10 +113,10 @@ impl FileService {
 /// Why a replica did not supply a file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FetchError {
-    /// It has applied as much as this node, and its file is gone or damaged.
-    #[error("it has no good copy")]
+    /// The replica is at least as up to date as this node, but its copy is missing or damaged.
+    #[error("the replica has no good copy")]
     NoCopy,
-    /// It may supply the file later.
+    /// A temporary failure: the replica may supply the file later.
     #[error("{0}")]
     Failed(String),
 }
@@ -123,7 +125,7 @@ impl From<Status> for FetchError {
     fn from(status: Status) -> Self {
         match status.code() {
             Code::NotFound => Self::NoCopy,
-            Code::Unimplemented => Self::Failed("its version cannot send files".to_owned()),
+            Code::Unimplemented => Self::Failed("the replica's version does not support file transfer".to_owned()),
             _ => Self::Failed(status.message().to_owned()),
         }
     }
@@ -133,8 +135,8 @@ fn failed(error: impl std::fmt::Display) -> FetchError {
     FetchError::Failed(error.to_string())
 }
 
-/// Overwrites `file` with the copy of the replica at `channel`. `applied` is the last entry that is
-/// in this node's files.
+/// Overwrites `file` with the copy from the replica at `channel`. `applied` is the index of the
+/// last entry in this node's files.
 pub(crate) async fn fetch(channel: Channel, file: &Item, applied: u64) -> Result<(), FetchError> {
     let request = wire::FetchRequest {
         path: file.series.clone(),
@@ -150,18 +152,18 @@ pub(crate) async fn fetch(channel: Channel, file: &Item, applied: u64) -> Result
     while let Some(chunk) = timeout(CHUNK_TIMEOUT, chunks.message()).await.map_err(failed)?? {
         let end = at + chunk.bytes.len() as u64;
         if end > file.length_bytes {
-            return Err(failed("it sent more than was asked for"));
+            return Err(failed("the replica sent more data than requested"));
         }
         let (file, target) = (file.clone(), opened.take());
         let writing = spawn_blocking(move || write(&file, target, at, &chunk.bytes));
         opened = Some(writing.await.map_err(failed)?.map_err(failed)?);
         at = end;
     }
-    if at == file.length_bytes { Ok(()) } else { Err(failed("it sent only a part")) }
+    if at == file.length_bytes { Ok(()) } else { Err(failed("the replica sent only part of the file")) }
 }
 
-/// Writes one chunk, and syncs after the last. A finished file that has been taken away meanwhile is
-/// not created again.
+/// Writes one chunk, and syncs after the last one. A finished file that has been removed in the
+/// meantime is not recreated.
 fn write(file: &Item, opened: Option<File>, at: u64, bytes: &[u8]) -> io::Result<File> {
     let open = || {
         if file.is_open {

@@ -1,7 +1,8 @@
-//! Verification of accounting files, and the record of those that are damaged.
+//! Checksum verification of accounting files, and tracking of damaged ones.
 //!
-//! The ledger holds a CRC-32 of every file that it lists. The archive, snapshots, webhooks and the
-//! scrub all verify against it and report here. `scrub.rs` repairs what was reported.
+//! The checkpoint holds a CRC-32 of every file that it lists. The file writer, snapshots, webhooks
+//! and the scrub all verify files against it and report damage here. The scrub then repairs the
+//! reported files.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,24 +17,24 @@ use super::disk::{Disk, Held};
 use super::snapshot::{self, Item};
 use crate::wire;
 
-/// Bytes that are read at a time.
+/// Chunk size for reading files.
 pub(crate) const CHUNK_BYTES: usize = 256 << 10;
-/// The problem of a file whose content has changed.
+/// Problem description for a file whose content has changed.
 pub(crate) const MISMATCH: &str = "checksum mismatch";
-/// The problem of a file that is not there.
+/// Problem description for a file that does not exist.
 pub(crate) const MISSING: &str = "the file is missing";
 
-/// Shared by all parts of accounting on one node.
+/// The checkpoint and damage state, shared by all accounting components of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Integrity {
     pub damage: DamageLog,
-    /// Where relative paths of accounting files begin.
+    /// Base directory for relative paths of accounting files.
     pub base: PathBuf,
-    /// What the files hold, as the archive last published it.
+    /// The checkpoint that the file writer published last.
     pub ledger: Mutex<wire::Ledger>,
-    /// The ledger on disk; none before the archive is opened.
+    /// The checkpoint's slots on disk; `None` until the file writer is opened.
     pub slots: Mutex<Option<LedgerSlots>>,
-    /// Other replicas may have good copies.
+    /// Whether there are other replicas, which may have good copies.
     has_peers: AtomicBool,
     /// Damaged files that wait for a good copy.
     wanted: Mutex<BTreeMap<PathBuf, Item>>,
@@ -48,22 +49,23 @@ impl Integrity {
         self.has_peers.store(has_peers, Ordering::Relaxed);
     }
 
-    /// Can a file with this checksum be fetched? Without one, a copy cannot be verified.
+    /// Whether a file with this checksum can be fetched from another replica. Without a checksum,
+    /// the copy could not be verified.
     pub(crate) fn can_fetch(&self, checksum: Option<u32>) -> bool {
         checksum.is_some() && self.has_peers.load(Ordering::Relaxed)
     }
 
-    /// The files that the ledger lists.
+    /// The files that the checkpoint lists.
     pub(crate) fn files(&self) -> Vec<Item> {
         snapshot::items(&self.ledger.lock(), &self.base)
     }
 
-    /// The file at `path`, if the ledger lists it.
+    /// The file at `path`, if the checkpoint lists it.
     pub(crate) fn file(&self, path: &Path) -> Option<Item> {
         self.files().into_iter().find(|file| file.path == path)
     }
 
-    /// Records that a file is damaged: as waiting for a good copy, or as lost if none can come.
+    /// Records a damaged file as awaiting repair, or as lost if no good copy can be fetched.
     pub(crate) fn report(&self, file: &Item, problem: &str) {
         if !self.can_fetch(file.checksum) {
             return self.report_lost(&file.path, problem);
@@ -94,7 +96,7 @@ impl Integrity {
         wanted.values().cloned().collect()
     }
 
-    /// Verifies both copies of the ledger and restores a damaged one.
+    /// Verifies both copies of the checkpoint and restores a damaged one.
     pub(crate) fn check_ledger(&self, disk: &mut impl Disk) {
         if let Some(slots) = &*self.slots.lock() {
             slots.check(disk, &self.damage);
@@ -121,7 +123,8 @@ pub(crate) fn read_chunks(
     })
 }
 
-/// The checksum of the first `length` bytes of a file. `pace` is called with the size of each chunk.
+/// The checksum of the first `length` bytes of a file. `throttle` is called with the size of each
+/// chunk.
 pub(crate) fn checksum_of(
     file: &impl Held,
     length: u64,
@@ -135,8 +138,9 @@ pub(crate) fn checksum_of(
     Ok(checksum)
 }
 
-/// What is wrong with a file, if anything. A finished file that is gone is not damaged: operators
-/// move and delete those. An error says nothing about the content.
+/// Verifies a file and describes its damage, if any. A finished file that is missing does not count
+/// as damaged, because operators move and delete such files. An `Err` means that the file could not
+/// be verified, not that it is damaged.
 pub(crate) fn problem_of(
     disk: &impl Disk,
     file: &Item,
@@ -153,11 +157,11 @@ pub(crate) fn problem_of(
     match checksum_of(&held, file.length_bytes, pace) {
         Ok(found) => Ok((found != expected).then(|| MISMATCH.to_owned())),
         Err(error) if error.kind() == io::ErrorKind::Interrupted => Err(error),
-        Err(error) => Ok(Some(format!("it cannot be read: {error}"))),
+        Err(error) => Ok(Some(format!("the file cannot be read: {error}"))),
     }
 }
 
-/// The problem of a file that is too short.
+/// Problem description for a file that is too short.
 pub(crate) fn truncated(length: u64, expected: u64) -> String {
     format!("truncated to {length} of {expected} bytes")
 }

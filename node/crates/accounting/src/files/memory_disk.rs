@@ -1,5 +1,6 @@
-//! A file system in memory that can lose power in the middle of any change, for tests. What is not
-//! synced is lost then, wholly or in part; a process that is only killed finds all that it has written.
+//! An in-memory file system for tests that can simulate a power failure during any change. Unsynced
+//! data is then lost wholly or in part. A process that is merely killed still finds everything it
+//! wrote.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,15 +21,15 @@ pub(crate) struct MemoryDisk(Arc<Mutex<Content>>);
 #[derive(Debug)]
 struct Content {
     files: BTreeMap<PathBuf, Vec<u8>>,
-    /// Files with bytes that are not synced, as they were before those.
+    /// The last synced content of each file that has unsynced changes.
     synced: BTreeMap<PathBuf, Vec<u8>>,
     syncs: usize,
     random: Xoshiro256PlusPlus,
-    /// Changes until the power fails; none when it does not.
+    /// Number of changes left before the power fails, or `None` if no failure is scheduled.
     left: Option<u64>,
-    /// The power has failed.
+    /// Whether the power has failed.
     dark: bool,
-    /// The next sync of rows fails, and they are lost.
+    /// Whether the next fsync of rows fails and discards them.
     forgets: bool,
 }
 
@@ -45,22 +46,22 @@ impl MemoryDisk {
         })))
     }
 
-    /// Lets the power fail in the middle of a change after `changes` more of them.
+    /// Schedules a power failure during the change that follows the next `changes` changes.
     pub(crate) fn fail_after(&self, changes: u64) {
         self.0.lock().left = Some(changes);
     }
 
-    /// Lets the next sync of rows fail.
+    /// Makes the next fsync of rows fail and discard them.
     pub(crate) fn forget_once(&self) {
         self.0.lock().forgets = true;
     }
 
-    /// Has the power failed?
+    /// Whether the power has failed.
     pub(crate) fn is_dark(&self) -> bool {
         self.0.lock().dark
     }
 
-    /// The power is back. Says whether it had failed.
+    /// Restores the power. Returns whether it had failed.
     pub(crate) fn restart(&self) -> bool {
         let mut content = self.0.lock();
         content.left = None;
@@ -70,26 +71,26 @@ impl MemoryDisk {
         std::mem::take(&mut content.dark)
     }
 
-    /// Another one with the same files.
+    /// Creates an independent disk with the same files.
     pub(crate) fn copy(&self, seed: u64) -> Self {
         let copy = Self::new(seed);
         copy.0.lock().files = self.files();
         copy
     }
 
-    /// All files.
+    /// The path and content of every file.
     pub(crate) fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         self.0.lock().files.clone()
     }
 
-    /// How often something was synced.
+    /// The number of fsync calls so far.
     pub(crate) fn syncs(&self) -> usize {
         self.0.lock().syncs
     }
 }
 
 impl Content {
-    /// True when the power fails in the middle of it.
+    /// Counts one change. Returns true if the power fails during it.
     fn fails_now(&mut self) -> io::Result<bool> {
         self.lit()?;
         match &mut self.left {
@@ -109,7 +110,7 @@ impl Content {
         if self.dark { Err(io::Error::other("the power has failed")) } else { Ok(()) }
     }
 
-    /// What is left of bytes whose write was interrupted: some of them, perhaps followed by a hole.
+    /// Simulates a torn write: returns a prefix of `bytes`, possibly followed by zeros.
     fn torn(&mut self, bytes: &[u8]) -> Vec<u8> {
         let mut left = bytes[..self.random.random_range(0..=bytes.len())].to_vec();
         if self.random.random_bool(0.2) {
@@ -133,7 +134,7 @@ impl Content {
 }
 
 fn power_fails<T>() -> io::Result<T> {
-    Err(io::Error::other("the power fails"))
+    Err(io::Error::other("the power failed during this operation"))
 }
 
 impl Held for Vec<u8> {
@@ -215,7 +216,7 @@ impl Disk for MemoryDisk {
         let before = content.synced.remove(path);
         if std::mem::take(&mut content.forgets) {
             content.files.extend(before.map(|before| (path.to_owned(), before)));
-            return Err(io::Error::other("no room for what was written"));
+            return Err(io::Error::other("no space left for the written data"));
         }
         content.syncs += 1;
         Ok(())
@@ -234,7 +235,7 @@ impl Disk for MemoryDisk {
         let end = file.len().max(at + torn.len());
         file.resize(end, 0);
         file[at..at + torn.len()].copy_from_slice(&torn);
-        let before = content.files.insert(path.to_owned(), file).expect("it has just been there");
+        let before = content.files.insert(path.to_owned(), file).expect("the file existed above");
         content.synced.entry(path.to_owned()).or_insert(before);
         if fails { power_fails() } else { Ok(()) }
     }
@@ -247,7 +248,7 @@ impl Disk for MemoryDisk {
         }
         let fails = content.fails_now()?;
         if !fails || content.random.random_bool(0.5) {
-            let bytes = content.files.remove(from).expect("it has just been there");
+            let bytes = content.files.remove(from).expect("the file existed above");
             content.files.insert(to.to_owned(), bytes);
             let before = content.synced.remove(from);
             content.synced.remove(to);

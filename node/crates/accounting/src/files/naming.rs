@@ -1,4 +1,5 @@
-//! Names of accounting files: `acct.csv` becomes `acct-2016-05-29-0000.csv`, and so on.
+//! Naming of accounting files: the configured path `acct.csv` yields `acct-2016-05-29-0000.csv` and
+//! so on.
 
 use std::path::{Path, PathBuf};
 
@@ -6,18 +7,18 @@ use convoy_base::clock::Timestamp;
 
 use crate::format::fields;
 
-/// A configured path, taken apart.
+/// A configured path, split into directory, stem and extension.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Naming {
-    /// Where the files are.
+    /// The directory that holds the files.
     pub directory: PathBuf,
     stem: String,
-    /// With its dot; may be empty.
+    /// The extension including its dot; may be empty.
     extension: String,
 }
 
 impl Naming {
-    /// Takes a configured path apart; a relative one starts at `base`.
+    /// Splits a configured path. A relative path is resolved against `base`.
     pub fn new(base: &Path, configured: &str) -> Self {
         let path = base.join(configured);
         let text = |part: Option<&std::ffi::OsStr>| {
@@ -35,17 +36,17 @@ impl Naming {
         format!("{}-{date}-{number:04}{}", self.stem, self.extension)
     }
 
-    /// All files of the series, as a shell pattern.
+    /// A shell glob that matches all files of the series.
     pub fn pattern(&self) -> PathBuf {
         self.directory.join(format!("{}-*{}", self.stem, self.extension))
     }
 
-    /// Is this the name of one of these files, of any day?
+    /// Whether `name` is a file of this series, of any date.
     pub(crate) fn owns(&self, name: &str) -> bool {
         self.parts(name).is_some()
     }
 
-    /// Date and number in the name of one of these files.
+    /// Parses the date and number from a file name of this series.
     pub(crate) fn parts<'a>(&self, name: &'a str) -> Option<(&'a str, u64)> {
         let middle = name
             .strip_prefix(&self.stem)
@@ -64,7 +65,7 @@ impl Naming {
     }
 }
 
-/// The day of `at` as file names show it.
+/// The date of `at`, formatted as in file names.
 pub(crate) fn date(at: Timestamp, utc_offset_s: i32) -> String {
     fields::local(at, utc_offset_s).strftime("%Y-%m-%d").to_string()
 }
@@ -90,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn only_its_own_names_belong_to_a_series() {
+    fn series_recognizes_only_its_own_file_names() {
         let naming = Naming::new(Path::new("/srv"), "acct.csv");
         let check = |name: &str, expected| assert_eq!(naming.owns(name), expected, "{name}");
         check("acct-2016-05-29-0000.csv", true);

@@ -1,5 +1,5 @@
-//! One configured file on its way to the disk: its form, the rows that wait, and the series of
-//! files that it has become.
+//! Output state of one configured accounting file: its format, its buffered rows, and the series of
+//! dated files written for it.
 
 use std::path::{Path, PathBuf};
 
@@ -27,7 +27,7 @@ impl OutFile {
         }
     }
 
-    /// Where the file stands in this series.
+    /// The status of this file, given its series in the checkpoint.
     pub(crate) fn figures(&self, base: &Path, series: Option<&wire::Series>) -> FileFigures {
         let open = series.and_then(|s| s.open.as_ref());
         FileFigures {
@@ -42,26 +42,26 @@ impl OutFile {
     }
 }
 
-/// A configured file and where it stands, for operators.
+/// The status of a configured accounting file, as shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileFigures {
     /// The path as configured.
     pub target: String,
-    /// Where its files are on this node.
+    /// The directory that holds the files on this node.
     pub directory: PathBuf,
-    /// The file being written, with its directory; none before the first row after a rotation.
+    /// The path of the open file; `None` between a rotation and the next row.
     pub current: Option<PathBuf>,
-    /// Rows in it.
+    /// Number of rows in the open file.
     pub rows: u64,
-    /// Its length.
+    /// Length of the open file.
     pub length_bytes: u64,
-    /// When its last row was written.
+    /// When the last row of the open file was written.
     pub last_row_at: Option<Timestamp>,
-    /// Those that are to be posted to a web server.
+    /// The batches that still have to be posted, if the file is a webhook.
     pub(crate) staged: Option<Staged>,
 }
 
-/// What waits to be written to one file.
+/// Buffers the rows to be written to one file.
 pub(crate) struct Writer<'a> {
     pub file: &'a OutFile,
     pub series: &'a mut wire::Series,
@@ -74,12 +74,12 @@ pub(crate) struct Writer<'a> {
 pub(crate) struct Waiting {
     pub bytes: Vec<u8>,
     pub rows: u64,
-    /// Rows by type, where they are counted.
+    /// Row counts by record type, if `count-moved-records` is set.
     pub counts: Vec<wire::TypeCount>,
 }
 
 impl Writer<'_> {
-    /// Would another row go beyond `max-size`? A file has at least one row.
+    /// Whether another row would exceed `max-size`. A file always gets at least one row.
     pub(crate) fn is_full(&self, row_bytes: usize) -> bool {
         let (bytes, rows) = self.waiting.as_ref().map_or((0, 0), |w| (w.bytes.len(), w.rows));
         let (length, begun) = self.series.open.as_ref().map_or_else(
@@ -100,7 +100,7 @@ impl Writer<'_> {
     }
 }
 
-/// Adds rows of a type.
+/// Adds `rows` to the count of a record type.
 pub(crate) fn count(counts: &mut Vec<wire::TypeCount>, kind: &str, rows: u64) {
     match counts.iter_mut().find(|known| known.r#type == kind) {
         Some(known) => known.rows += rows,
@@ -108,14 +108,15 @@ pub(crate) fn count(counts: &mut Vec<wire::TypeCount>, kind: &str, rows: u64) {
     }
 }
 
-/// `12 d, 3 b`.
+/// Formats row counts for the log, such as `12 d, 3 b`.
 pub(crate) fn counted(counts: &[wire::TypeCount]) -> String {
     let words = counts.iter().map(|of_type| format!("{} {}", of_type.rows, of_type.r#type));
     words.collect::<Vec<_>>().join(", ")
 }
 
-/// Do both definitions write the same header and rows, for the same reader? Rows are counted from the
-/// first one of a file on, or not at all.
+/// Whether both definitions produce the same header and rows for the same consumer (webhook or
+/// plain file). Row counting must match too, because a file is counted from its first row or not at
+/// all.
 pub(crate) fn same_form(old: &wire::AcctFile, new: &wire::AcctFile) -> bool {
     let posts = |file: &wire::AcctFile| file.post_interval_s.is_some();
     old.records == new.records
@@ -125,7 +126,7 @@ pub(crate) fn same_form(old: &wire::AcctFile, new: &wire::AcctFile) -> bool {
         && posts(old) == posts(new)
 }
 
-/// The series of this path, begun when there is none.
+/// Returns the series for this path, creating it if necessary.
 pub(crate) fn series<'a>(ledger: &'a mut wire::Ledger, path: &str) -> &'a mut wire::Series {
     let at = ledger.series.iter().position(|s| s.path == path).unwrap_or_else(|| {
         ledger.series.push(wire::Series { path: path.to_owned(), ..wire::Series::default() });

@@ -1,5 +1,5 @@
-//! When an accounting file ends: at midnight, after `move-interval` or the interval of a webhook, or
-//! when an operator says so.
+//! File rotation. An accounting file is closed at midnight, after `move-interval` or a webhook's
+//! interval, or on an operator's command.
 
 use std::path::Path;
 
@@ -8,37 +8,38 @@ use convoy_base::clock::Timestamp;
 use super::naming;
 use crate::wire;
 
-/// Finished files of a series that a snapshot takes along, unless they were moved.
+/// Maximum number of rotated, unmoved files per series that are tracked and included in a snapshot.
 const CLOSED_MAX: usize = 8;
-/// Batches for a web server whose checksums are kept while they wait.
+/// Maximum number of pending webhook batches whose checksums are kept.
 const BATCHES_MAX: usize = 2048;
 
 const DAY_MS: u64 = 86_400_000;
 
-/// Open files and when they end by time.
+/// The open files with their definitions, used to decide on time-based rotation.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rotations(Vec<(wire::AcctFile, wire::Series)>);
 
 impl Rotations {
-    /// Takes files with what they have become; those that are not open have no end.
+    /// Takes the definition and series of each file, and keeps only those with an open file.
     pub(crate) fn new(files: impl Iterator<Item = (wire::AcctFile, wire::Series)>) -> Self {
         Self(files.filter(|(_, series)| series.open.is_some()).collect())
     }
 
-    /// Is there a file to finish?
+    /// Whether any file is due for rotation.
     pub(crate) fn due(&self, now: Timestamp, utc_offset_s: i32) -> bool {
         let today = naming::date(now, utc_offset_s);
         self.0.iter().any(|(definition, series)| is_due(series, definition, now, &today))
     }
 
-    /// Names of open files that `rotate` finishes.
+    /// The names of the open files that the `rotate` command closes.
     pub(crate) fn told_by(&self, rotate: &wire::Rotate) -> Vec<String> {
         let told = self.0.iter().filter(|(definition, _)| names(rotate, definition));
         told.filter_map(|(_, series)| Some(series.open.as_ref()?.name.clone())).collect()
     }
 }
 
-/// Does the open file of this series end by time? `move-interval` counts only with `move-to`.
+/// Whether the open file of this series is due for time-based rotation. `move-interval` applies
+/// only if `move-to` is set.
 pub(crate) fn is_due(
     series: &wire::Series,
     file: &wire::AcctFile,
@@ -54,9 +55,10 @@ pub(crate) fn is_due(
     day_is_over || was_wrong || posts || (moves && age_s >= file.move_interval_s)
 }
 
-/// The time of the next entry, by the clock of the collector that made it. Clocks of nodes differ a
-/// little, and time does not run backwards when another one collects. A clock that was more than a
-/// day ahead was wrong, and must not stop rotation until its day comes.
+/// The effective time of the next entry, given the clock of the collector that created it. Node
+/// clocks differ slightly, so time is kept from running backwards when the collector changes.
+/// However, a previous time more than a day ahead is treated as a clock error, so that it does not
+/// suspend rotation until that date.
 pub(crate) fn time_after(last: Timestamp, next: Timestamp) -> Timestamp {
     if is_wrong(last, next) { next } else { last.max(next) }
 }
@@ -65,13 +67,14 @@ fn is_wrong(earlier: Timestamp, now: Timestamp) -> bool {
     earlier.as_millis() > now.as_millis().saturating_add(DAY_MS)
 }
 
-/// Does the command mean this file? By its path or by the last part of it; an empty name means all.
+/// Whether the rotate command selects this file, by full path or by file name. An empty name
+/// selects all files.
 pub(crate) fn names(rotate: &wire::Rotate, file: &wire::AcctFile) -> bool {
     let last = Path::new(&file.path).file_name().map(|n| n.to_string_lossy());
     rotate.file.is_empty() || rotate.file == file.path || last.is_some_and(|n| n == rotate.file)
 }
 
-/// Ends the open file of a series, if there is one.
+/// Closes the open file of a series, if there is one.
 pub(crate) fn finish(series: &mut wire::Series, move_to: &str) {
     let Some(open) = series.open.take() else { return };
     let finished = wire::Finished {
@@ -89,8 +92,8 @@ pub(crate) fn finish(series: &mut wire::Series, move_to: &str) {
     }
 }
 
-/// Has a file of another series this name, and is not moved yet? Both may go to the same directory,
-/// where the second one would take the place of the first.
+/// Whether another series has a file with this name that has not been moved yet. Both may be moved
+/// to the same directory, where the second would overwrite the first.
 pub(crate) fn has_another(ledger: &wire::Ledger, path: &str, name: &str) -> bool {
     let mut others = ledger.series.iter().filter(|series| series.path != path);
     others.any(|series| {
@@ -100,7 +103,7 @@ pub(crate) fn has_another(ledger: &wire::Ledger, path: &str, name: &str) -> bool
     })
 }
 
-/// Finished files that stay where they are need not all be known.
+/// Limits the list of rotated files that stay in place by dropping its oldest entries.
 pub(crate) fn forget_old(series: &mut wire::Series) {
     let most = if series.posts_from.is_empty() { CLOSED_MAX } else { BATCHES_MAX };
     let beyond = series.closed.len().saturating_sub(most);

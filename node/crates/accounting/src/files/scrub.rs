@@ -1,4 +1,5 @@
-//! The background task that verifies this node's accounting files and repairs damaged ones.
+//! The scrub: a background task that verifies this node's accounting files and repairs damaged
+//! ones.
 
 use std::collections::HashSet;
 use std::io;
@@ -19,12 +20,12 @@ use super::fetch::{FetchError, fetch};
 use super::integrity::{Integrity, problem_of};
 use super::snapshot::Item;
 
-/// The most that a pass reads in a second.
+/// Maximum read rate of a scrub pass.
 const BYTES_PER_SECOND: f64 = (16 << 20) as f64;
 /// The pause after a pass is this many times as long as the pass, and at least [`SHORTEST_PAUSE`].
 const PAUSE_FACTOR: u32 = 10;
 const SHORTEST_PAUSE: Duration = Duration::from_secs(10);
-/// How often damaged files are tried.
+/// Interval between attempts to repair damaged files.
 const REPAIR_EVERY: Duration = Duration::from_secs(1);
 
 /// Verifies the files of one node. Its methods block.
@@ -36,7 +37,7 @@ pub(crate) struct Verifier {
 }
 
 impl Verifier {
-    /// Verifies the ledger and every file that it lists, the open files first.
+    /// Verifies the checkpoint and every file that it lists, open files first.
     pub(crate) fn pass(&self) {
         self.integrity.check_ledger(&mut SystemDisk);
         let mut files = self.integrity.files();
@@ -46,7 +47,7 @@ impl Verifier {
                 Ok(None) => self.forget_loss(file),
                 Ok(Some(_)) => self.confirm(file),
                 Err(_) if *self.stopping.borrow() => return,
-                Err(error) => warn!("Cannot verify {}: {error}", file.path.display()),
+                Err(error) => warn!("cannot verify {}: {error}", file.path.display()),
             }
         }
     }
@@ -59,7 +60,8 @@ impl Verifier {
         Ok(())
     }
 
-    /// Verifies a suspect again: it may have been finished, moved or replaced since the pass began.
+    /// Verifies a suspect file again before reporting it: it may have been rotated, moved or
+    /// replaced since the pass began.
     fn confirm(&self, suspect: &Item) {
         let listed = || self.integrity.file(&suspect.path);
         if !self.integrity.is_damaged(&suspect.path)
@@ -71,7 +73,7 @@ impl Verifier {
         }
     }
 
-    /// An operator has put a good copy in the place of a file that was lost.
+    /// Clears the damage record of a lost file that an operator has restored from a good copy.
     fn forget_loss(&self, file: &Item) {
         if self.integrity.damage.state(&file.path) == Some(Repair::Impossible)
             && file.checksum.is_some()
@@ -102,18 +104,19 @@ impl Scrub {
     async fn keep_verifying(&self) {
         loop {
             let began = monotonic();
-            // The files of a node that is no longer a replica are the operator's.
+            // If this node is no longer a replica, its files are left to the operator and not
+            // verified.
             if self.replicas().is_none_or(|replicas| replicas.contains(&self.meta.me())) {
                 let verifier = self.verifier.clone();
                 if let Err(error) = spawn_blocking(move || verifier.pass()).await {
-                    warn!("Error verifying accounting files: {error}");
+                    warn!("cannot verify the accounting files: {error}");
                 }
             }
             sleep((began.elapsed() * PAUSE_FACTOR).max(SHORTEST_PAUSE)).await;
         }
     }
 
-    /// The replicas of the accounting group; none while this node does not know its cluster.
+    /// The replicas of the accounting group, or `None` while this node does not know its cluster.
     fn replicas(&self) -> Option<Vec<NodeId>> {
         let cluster = Arc::clone(&self.meta.cluster().borrow());
         let replicas = match cluster.placement.get(&GroupId::ACCOUNTING) {
@@ -136,7 +139,7 @@ impl Scrub {
                     if let Err(reasons) = self.repair(&file, &others).await
                         && logged.insert(file.path.clone())
                     {
-                        warn!("The repair of {} waits: {reasons}", file.path.display());
+                        warn!("cannot repair {} yet, will retry: {reasons}", file.path.display());
                     }
                 }
             }
@@ -144,17 +147,18 @@ impl Scrub {
         }
     }
 
-    /// Asks one replica after the other. The error says why it has to be tried again.
+    /// Tries to fetch the file from each replica in sequence. An error gives the reasons why the
+    /// repair must be retried.
     async fn repair(&self, reported: &Item, others: &[NodeId]) -> Result<(), String> {
         let integrity = &self.verifier.integrity;
         let file = match integrity.file(&reported.path) {
             Some(listed) if listed.length_bytes >= reported.length_bytes => listed,
-            // The entry that found the damage is still being applied.
+            // The entry during which the damage was found is still being applied.
             Some(_) => reported.clone(),
             None => Item { is_open: false, ..reported.clone() },
         };
         if !file.is_open && matches!(tokio::fs::try_exists(&file.path).await, Ok(false)) {
-            info!("{} was removed before its repair.", file.path.display());
+            info!("{} was removed before it could be repaired", file.path.display());
             integrity.damage.forget(&file.path);
             return Ok(());
         }
@@ -182,7 +186,7 @@ impl Scrub {
         let file = file.clone();
         match spawn_blocking(move || problem_of(&SystemDisk, &file, |_| Ok(()))).await {
             Ok(Ok(None)) => Ok(()),
-            _ => Err(FetchError::Failed("its copy could not be read back".to_owned())),
+            _ => Err(FetchError::Failed("the fetched copy failed verification".to_owned())),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Rows about one message in the accounting files of this node: the newest files first, and no more
-//! of them than an operator waits for.
+//! Search of this node's accounting files for the rows of one message. It reads the newest files
+//! first and limits the amount read, so that the operator does not wait long.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read as _};
@@ -10,52 +10,52 @@ use convoy_base::id::MessageId;
 
 use super::naming::{self, Naming};
 
-/// Bytes that a search reads at most.
+/// Maximum number of bytes that a search reads.
 const BYTES_MOST: u64 = 256 << 20;
-/// Rows that it gives at most.
+/// Maximum number of rows that a search returns.
 const ROWS_MOST: usize = 1000;
-/// The column that names the message.
+/// The column that holds the message ID.
 pub(crate) const COLUMN: &str = "messageId";
-/// Days begin earlier elsewhere, and clocks differ.
+/// Margin for selecting files by date, to allow for time zones and clock skew.
 const SLACK_MS: u64 = 86_400_000;
 
-/// A row about a message, as far as its file has the columns.
+/// A row found for a message. A value is empty if the file lacks that column.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FoundRow {
-    /// `type`.
+    /// The `type` column.
     pub kind: String,
-    /// `timeLogged`.
+    /// The `timeLogged` column.
     pub logged: String,
-    /// `rcpt`.
+    /// The `rcpt` column.
     pub rcpt: String,
-    /// `dsnStatus`.
+    /// The `dsnStatus` column.
     pub status: String,
-    /// `dsnDiag`.
+    /// The `dsnDiag` column.
     pub diag: String,
-    /// `dsnMta`.
+    /// The `dsnMta` column.
     pub mta: String,
-    /// The file that has it.
+    /// The name of the file that contains the row.
     pub file: String,
 }
 
-/// What a search came to.
+/// The result of a search.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
-    /// The newest file first, rows of a file in their order.
+    /// The matching rows, newest file first, and in file order within each file.
     pub rows: Vec<FoundRow>,
-    /// Older files were not read: the search had read enough.
+    /// Whether the search reached its limit and skipped older files.
     pub cut: bool,
-    /// Some file does not name messages.
+    /// Whether any searched file lacks the `messageId` column.
     pub unnamed: bool,
 }
 
-/// A configured file: its series, and where finished files go.
+/// A configured file to search: its naming scheme and its `move-to` directory.
 pub(crate) struct Series {
     pub naming: Naming,
     pub moved_to: Option<PathBuf>,
 }
 
-/// Looks through the files that can have rows of the message. Blocks.
+/// Searches the files that may contain rows of the message. This function blocks.
 pub(crate) fn search(series: &[Series], id: MessageId) -> Found {
     search_within(series, id, BYTES_MOST)
 }
@@ -80,7 +80,7 @@ fn search_within(series: &[Series], id: MessageId, most: u64) -> Found {
     files.sort_by(|a, b| b.cmp(a));
     let (mut found, mut left) = (Found::default(), most);
     for (_, _, path) in files {
-        // A file that was moved or deleted meanwhile has nothing to tell.
+        // Ignore errors: the file may have been moved or deleted in the meantime.
         let _gone = read(&path, id, &mut left, &mut found);
         if left == 0 || found.rows.len() >= ROWS_MOST {
             found.cut = true;
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_found_in_the_newest_files_and_not_in_those_before_the_message() {
+    fn search_reads_newest_files_first_and_skips_files_older_than_the_message() {
         let directory = tempfile::tempdir().unwrap();
         let moved = directory.path().join("done");
         std::fs::create_dir(&moved).unwrap();
@@ -155,7 +155,7 @@ mod tests {
         let mine = id(2, 1);
         write(directory.path(), "acct-2026-01-12-0001.csv", &[(mine, "new@x"), (id(2, 9), "no@x")]);
         write(&moved, "acct-2026-01-12-0000.csv", &[(mine, "moved@x")]);
-        // Older than the message, and of another series.
+        // One file that is older than the message, and one of another series.
         write(directory.path(), "acct-2026-01-10-0000.csv", &[(mine, "before@x")]);
         write(directory.path(), "diag-2026-01-12-0000.csv", &[(mine, "other@x")]);
         let found = search(&series(), mine);
@@ -164,7 +164,7 @@ mod tests {
         assert_eq!(found.rows[0].diag, "250 \"ok\", thanks");
         assert_eq!(found.rows[0].file, "acct-2026-01-12-0001.csv");
         assert!(!found.cut && !found.unnamed, "{found:?}");
-        // A file beyond the bound is not read, and that is said.
+        // Files beyond the byte limit are not read, and the result reports that.
         let found = search_within(&series(), mine, 60);
         assert!(found.cut && found.rows.is_empty(), "{found:?}");
 

@@ -1,16 +1,17 @@
-//! The accounting files in snapshots of their group: what one replica sends, and how another one
-//! receives it.
+//! Snapshot transfer of accounting files: how one replica sends them and another receives them.
 //!
-//! The ledger goes first: it tells which files follow and how long they are. They are those being
-//! written, those that wait for being moved, and the newest of those that stay where they are. What
-//! was moved before is not sent again. Received files lie beside the ones that they will replace,
-//! under names of their own, so that taking them up is renaming (`archive/install.rs`).
+//! The checkpoint is sent first and lists the files that follow, with their lengths. These are the
+//! open files, the files waiting to be moved, and the newest of the rotated files that stay in
+//! place. Files that were already moved are not sent. Received files are stored under temporary
+//! names next to the files they will replace, so that installing them is a rename.
 //!
-//! Batches for web servers are all sent, and there may be thousands: each is opened when its turn
-//! comes. One that was posted meanwhile is left out, and the log behind the snapshot removes it.
+//! All pending webhook batches are sent. There may be thousands, so each is opened only when it is
+//! about to be sent. A batch that was posted in the meantime is omitted; the log entries after the
+//! snapshot remove it.
 //!
-//! No damaged file is sent. Files are verified as they go out, and a mismatch ends the snapshot. The
-//! next one leaves the file out; if it is an open one, the receiver fetches it from another replica.
+//! Damaged files are never sent. Files are verified while they are sent, and a checksum mismatch
+//! aborts the snapshot. The next snapshot omits the file; if it is an open file, the receiver
+//! fetches it from another replica.
 
 mod receive;
 
@@ -32,43 +33,44 @@ use super::writer::Place;
 use crate::export::webhook_batches;
 use crate::wire;
 
-/// The name of the ledger among the files of a snapshot; those of the others have a slash.
+/// The key of the checkpoint among the files of a snapshot. All other keys contain a slash.
 const LEDGER: &str = "ledger";
-/// Files that one snapshot holds. Older ones are left out.
+/// Maximum number of files that one snapshot keeps open. Older files are omitted.
 const HELD_MAX: usize = 256;
-/// How often to look again at files that are being renamed.
+/// Maximum number of attempts to open files that are being renamed concurrently.
 const HOLD_TRIES: usize = 10;
 
-/// The files of a replica, as snapshots see them.
+/// Gives snapshots access to the accounting files of a replica.
 pub(crate) struct Cargo<D> {
     disk: D,
     place: Place,
     integrity: Arc<Integrity>,
 }
 
-/// One file of a snapshot.
+/// An accounting file that a checkpoint lists.
 #[derive(Clone, Debug)]
 pub(crate) struct Item {
-    /// Its name in the snapshot.
+    /// The file's name within a snapshot.
     pub key: String,
-    /// The configured path of its series.
+    /// The configured path of the file's series.
     pub series: String,
     pub name: String,
-    /// Where it belongs.
+    /// The file's final path.
     pub path: PathBuf,
-    /// Where it waits until all files are there.
+    /// The temporary path of a received file, used until all files have arrived.
     pub staged: PathBuf,
     pub length_bytes: u64,
     pub mode: Mode,
-    /// A batch for a web server, which may have been posted; or a file that is withheld.
+    /// Whether a snapshot may omit the file: a webhook batch may have been posted, or the sender
+    /// may have withheld the file.
     pub may_be_gone: bool,
-    /// CRC-32 of its first `length_bytes`; none when an older release wrote it.
+    /// CRC-32 of the first `length_bytes` bytes, or `None` if an older release wrote the file.
     pub checksum: Option<u32>,
-    /// Rows are still appended to it.
+    /// Whether rows are still being appended to the file.
     pub is_open: bool,
 }
 
-/// The files that go with a ledger.
+/// The files that a checkpoint lists.
 pub(crate) fn items(ledger: &wire::Ledger, base: &Path) -> Vec<Item> {
     let mut items = Vec::new();
     for (number, one) in ledger.series.iter().enumerate() {
@@ -83,7 +85,7 @@ pub(crate) fn items(ledger: &wire::Ledger, base: &Path) -> Vec<Item> {
     items
 }
 
-/// The open file of a series, without a key.
+/// The open file of a series. Its `key` is left empty.
 pub(crate) fn open_item(series: &wire::Series, base: &Path) -> Option<Item> {
     series.open.as_ref().map(|open| Item {
         may_be_gone: open.withheld,
@@ -109,25 +111,27 @@ fn item(series: &wire::Series, base: &Path, name: &str, length_bytes: u64) -> It
     }
 }
 
-/// Files of two series may have the same name, in different directories.
+/// Builds a file's snapshot key. It includes the series, because two series in different
+/// directories may use the same file name.
 fn key(series: usize, name: &str) -> String {
     format!("{series}/{name}")
 }
 
-/// Where the ledger of a snapshot waits until it is installed.
+/// The path at which a received checkpoint is kept until it is installed.
 fn incoming(place: &Place) -> PathBuf {
     place.ledger.join("incoming")
 }
 
-/// The ledger of a snapshot that has arrived, if there is one.
+/// Loads the checkpoint of a received snapshot, if there is one.
 pub(crate) fn load(disk: &impl Disk, place: &Place) -> io::Result<Option<wire::Ledger>> {
     let bytes = disk.read(&incoming(place))?;
     Ok(bytes.and_then(|bytes| checkpoint::decode(&bytes)).map(|(_, ledger)| ledger))
 }
 
-/// Removes what has arrived and was not installed.
+/// Removes received files that were not installed.
 pub(crate) fn discard(disk: &mut impl Disk, place: &Place) -> io::Result<()> {
-    // A ledger that is not whole was to come before any file.
+    // If the checkpoint is incomplete, there is no file to remove: it is written before any of
+    // them.
     for item in load(disk, place)?.iter().flat_map(|ledger| items(ledger, &place.base)) {
         disk.remove(&item.staged)?;
     }
@@ -135,12 +139,13 @@ pub(crate) fn discard(disk: &mut impl Disk, place: &Place) -> io::Result<()> {
 }
 
 impl<D: Disk> Cargo<D> {
-    /// `integrity` tells what the archive has in its files.
+    /// Creates the handle. `integrity` supplies the file writer's latest checkpoint.
     pub(crate) const fn new(disk: D, place: Place, integrity: Arc<Integrity>) -> Self {
         Self { disk, place, integrity }
     }
 
-    /// Takes hold of all files of a ledger. Says also whether those being written are all there.
+    /// Opens the files that a checkpoint lists. The returned flag is true if none of the files
+    /// still being written is missing.
     fn take(&self, mut ledger: wire::Ledger) -> io::Result<(Cases<D>, bool)> {
         webhook_batches::tell_all(&self.disk, &self.place.base, &mut ledger)?;
         let mut whole = true;
@@ -169,7 +174,7 @@ impl<D: Disk> Cargo<D> {
             {
                 whole = false;
                 open.withheld = true;
-                // The receiver could not verify a copy from elsewhere.
+                // Without a checksum, the receiver could not verify a copy from another replica.
                 one.open.take_if(|open| open.checksum.is_none());
             }
             let posts = !one.posts_from.is_empty();
@@ -213,8 +218,9 @@ impl<D: Disk> Files for Cargo<D> {
             tries += 1;
             let ledger = self.integrity.ledger.lock().clone();
             let (cases, whole) = self.take(ledger.clone()).map_err(io_error)?;
-            // A file that is not where the ledger says has just been finished and moved, which the
-            // ledger then knows; or somebody else removed it, and rows go to a new one soon.
+            // If a listed file is missing, either it has just been rotated and moved, in which case
+            // the checkpoint has changed and a retry helps, or another process removed it, and rows
+            // will soon go to a new file.
             if whole || tries == HOLD_TRIES || *self.integrity.ledger.lock() == ledger {
                 return Ok(Box::new(cases));
             }
@@ -231,13 +237,13 @@ fn io_error(source: io::Error) -> MachineError {
     MachineError::Io { context: "accounting files of a snapshot".to_owned(), source }
 }
 
-/// Files on their way out, in the order in which they go.
+/// The files of a snapshot that remain to be sent, in sending order.
 struct Cases<D: Disk> {
     disk: D,
     cases: VecDeque<Case<D::Held>>,
-    /// What they should hold, by key.
+    /// The expected length and checksum of each file, by key.
     files: HashMap<String, Item>,
-    /// Of what has been sent of the first one.
+    /// Running checksum of the bytes sent so far from the current file.
     checksum: u32,
     integrity: Arc<Integrity>,
 }
@@ -246,14 +252,14 @@ struct Case<H> {
     key: String,
     content: Content<H>,
     sent_bytes: u64,
-    /// No more than this is sent, however the file grows.
+    /// The number of bytes to send, even if the file grows in the meantime.
     length_bytes: u64,
 }
 
 enum Content<H> {
     Ledger(Bytes),
     File(H),
-    /// Opened when its turn comes.
+    /// A file that is not opened until it is about to be sent.
     Later(PathBuf),
 }
 
@@ -271,7 +277,7 @@ impl<H: Held> Content<H> {
 }
 
 impl<D: Disk> Cases<D> {
-    /// Opens the next file that has waited for it; leaves out those that are gone.
+    /// Opens the next file if it is not open yet, skipping files that no longer exist.
     fn open_next(&mut self) -> io::Result<()> {
         while let Some(case) = self.cases.front_mut()
             && let Content::Later(path) = &case.content

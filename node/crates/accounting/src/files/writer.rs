@@ -1,11 +1,13 @@
-//! The accounting files of one node: rows in, files with names, numbers and ends out.
+//! The file writer: appends rows to this node's accounting files, and names, numbers and rotates
+//! them.
 //!
-//! A job (one entry of the group's log) is done when the ledger says so. Files are synced first,
-//! then the ledger, for many jobs at a time (`settle.rs`); a crash leaves rows and files that no
-//! ledger on the disk knows, and the jobs are done again with the same result. What cannot be written
-//! is tried again until it can: rows are never left out.
+//! A job (one entry of the group's log) is complete once the checkpoint (`wire::Ledger`) records
+//! it. The files are synced first and then the checkpoint, for many jobs at a time. A crash can
+//! leave rows and files that the checkpoint on disk does not list; the jobs are then replayed with
+//! the same result. A failed write is retried until it succeeds, so no row is ever skipped.
 //!
-//! Other threads read what the ledger said last, to send the files in a snapshot (`cargo.rs`).
+//! Other threads read the most recently published checkpoint in order to send the files in a
+//! snapshot.
 
 mod check;
 mod finished;
@@ -38,41 +40,43 @@ use super::snapshot::Cargo;
 use crate::collector::rewind;
 use crate::wire;
 
-/// Where the collector stands in each partition.
+/// The high-water mark of each partition: the position of the last row that the collector has
+/// accepted.
 pub(crate) type Marks = BTreeMap<GroupId, OutboxPosition>;
 
-/// What to do when the file system refuses.
+/// The retry policy for file system errors.
 pub(crate) trait Patience: Send + 'static {
-    /// Waits a while. False when there is no point in trying again: the node stops.
+    /// Reports the failure `what` and waits before the next attempt. Returns false if the caller
+    /// should give up because the node is stopping.
     fn failed(&mut self, what: &str) -> bool;
 
-    /// It works again.
+    /// Reports that a retry has succeeded.
     fn recovered(&mut self);
 }
 
-/// Directories of the collector.
+/// The directories that accounting uses.
 #[derive(Clone, Debug)]
 pub(crate) struct Place {
-    /// Where relative paths of the configuration begin.
+    /// Base directory for relative paths in the configuration.
     pub base: PathBuf,
-    /// Where the ledger is.
+    /// The directory that holds the checkpoint.
     pub ledger: PathBuf,
 }
 
-/// What one entry of the log asks of the files.
+/// The changes to the files that one log entry requires.
 pub(crate) struct Job<'a> {
     pub index: u64,
     pub now: Timestamp,
     pub utc_offset_s: i32,
-    /// The name of the log.
+    /// Random ID of the accounting log, which distinguishes it from the log of another cluster.
     pub founding: u64,
-    /// New files are in force from here on.
+    /// A new layout of the files, which takes effect with this entry.
     pub layout: Option<&'a wire::Layout>,
     pub rotate: Option<&'a wire::Rotate>,
-    /// Batches that web servers have.
+    /// Webhook batches that their web servers have accepted.
     pub posted: &'a [wire::Posted],
     pub rows: &'a [Record],
-    /// Where the collector stands after these rows.
+    /// The high-water marks after these rows.
     pub marks: &'a Marks,
 }
 
@@ -81,19 +85,20 @@ pub(crate) struct Archive<D: Disk> {
     place: Place,
     patience: Box<dyn Patience>,
     ledger: wire::Ledger,
-    /// The same for other threads, its slots on disk, and where damage is reported.
+    /// Holds the checkpoint as published to other threads, its slots on disk, and the damage log.
     integrity: Arc<Integrity>,
-    /// It is on disk as it is here, apart from files that were moved since.
+    /// Whether the checkpoint on disk matches the one in memory, except for files that were moved
+    /// since.
     settled: bool,
     unsynced: BTreeMap<PathBuf, Unsynced>,
-    /// Files are in line with the ledger.
+    /// Whether crash recovery has made the files consistent with the checkpoint.
     repaired: bool,
     files: Vec<OutFile>,
-    /// Files whose move failed, to say so once.
+    /// Files that could not be moved, remembered so that each failure is logged only once.
     complained: HashSet<String>,
-    /// Directories that other nodes on this machine know to be in use.
+    /// Directory locks that show other nodes on this machine which directories are in use.
     claims: HashMap<PathBuf, D::Claim>,
-    /// Files that are there are of another cluster.
+    /// Whether the existing files were written by another cluster.
     others_were_here: bool,
 }
 
@@ -115,13 +120,13 @@ impl<D: Disk> Archive<D> {
         }
     }
 
-    /// Shares the ledger and reports damage through `integrity`. To be called before `open`.
+    /// Publishes the checkpoint and reports damage through `integrity`. Call this before `open`.
     pub(crate) fn reporting_to(self, integrity: Arc<Integrity>) -> Self {
         Self { integrity, ..self }
     }
 
-    /// Takes up the files as the ledger knows them. `founding`, `layout` and `marks` are what the
-    /// group's state says, which may be behind the ledger.
+    /// Loads the checkpoint and resumes the files that it lists. `founding` (the log's ID),
+    /// `layout` and `marks` come from the group's state, which may be older than the checkpoint.
     pub(crate) fn open(
         &mut self,
         founding: Option<u64>,
@@ -132,7 +137,7 @@ impl<D: Disk> Archive<D> {
             self.discard_received();
         }
         let directory = self.place.ledger.clone();
-        let loaded = self.insist("read the accounting ledger", |disk| {
+        let loaded = self.insist("read the accounting checkpoint", |disk| {
             LedgerSlots::load(disk, directory.clone())
         })?;
         *self.integrity.slots.lock() = Some(loaded.0);
@@ -152,7 +157,7 @@ impl<D: Disk> Archive<D> {
         Ok(())
     }
 
-    /// How snapshots get the files.
+    /// Returns the handle through which snapshots send and receive the files.
     pub(crate) fn cargo(&self) -> Cargo<D> {
         Cargo::new(self.disk.clone(), self.place.clone(), Arc::clone(&self.integrity))
     }
@@ -178,30 +183,33 @@ impl<D: Disk> Archive<D> {
         wire::position(mark.and_then(|m| m.upto))
     }
 
-    /// A ledger that follows another log knows nothing about this one: its files stay as they are.
+    /// Binds the checkpoint to the log with this ID. A checkpoint of a different log is discarded,
+    /// and its files are left untouched.
     fn follow(&mut self, founding: u64) {
         if self.ledger.founding != 0 && self.ledger.founding != founding {
-            warn!("The accounting ledger belongs to another cluster; starting new files.");
+            warn!("the accounting checkpoint belongs to another cluster, starting new files");
             self.ledger = wire::Ledger::default();
             self.others_were_here = true;
         }
         self.ledger.founding = founding;
     }
 
-    /// To be called before an entry's rows are chosen, with the marks of the state before it.
+    /// Detects a change of log or a rewind of the store. Call this before selecting the entry's
+    /// rows, with the high-water marks from before the entry.
     pub(crate) fn expect(&mut self, entry: &wire::Entry, founding: u64, index: u64, marks: &Marks) {
         self.follow(founding);
         if rewind::follow(&mut self.ledger, index, Timestamp(entry.now_ms), marks) {
-            warn!("The store is behind the accounting files; rows that they hold are skipped.");
+            warn!("the store is older than the accounting files, rows already in the files will be \
+                 skipped");
         }
     }
 
-    /// Is this row in the files already, although the group's state does not know it?
+    /// Whether this row is already in the files even though the group's state does not record it.
     pub(crate) fn has_row(&self, partition: GroupId, at: OutboxPosition, row: &Record) -> bool {
         rewind::has_row(&self.ledger, partition, at, row.logged_at)
     }
 
-    /// Does what an entry asks, once.
+    /// Applies a log entry to the files, unless it has already been applied.
     pub(crate) fn apply(&mut self, job: &Job<'_>) -> Result<(), MachineError> {
         self.follow(job.founding);
         let before = job.layout.map(|layout| {
@@ -220,7 +228,8 @@ impl<D: Disk> Archive<D> {
         for one in &mut next.series {
             one.begun.clear();
             one.abandoned.clear();
-            // Now, because a file that is gone once it is finished counts as taken by the operator.
+            // Check before rotating: a file that is missing after rotation is assumed to have been
+            // removed by the operator.
             self.keep_open(one)?;
         }
         if let Some(before) = before {
@@ -238,7 +247,7 @@ impl<D: Disk> Archive<D> {
         Ok(())
     }
 
-    /// Files that are configured no more, or in another form, end here.
+    /// Closes files that are no longer configured or whose format has changed.
     fn finish_changed(&self, next: &mut wire::Ledger, before: &[OutFile]) {
         for one in &mut next.series {
             let old = before.iter().find(|f| f.definition.path == one.path);
@@ -252,15 +261,17 @@ impl<D: Disk> Archive<D> {
             if !same {
                 finish(one, move_to);
             }
-            // What waited for a web server is the operator's now. A webhook that is not configured
-            // any more may come back, and then goes on.
+            // If a webhook has become a plain file, its pending batches are left to the operator. A
+            // webhook that was removed from the configuration keeps them, and resumes if it is
+            // added again.
             if new.is_some_and(|f| f.definition.post_interval_s.is_none()) {
                 one.posts_from.clear();
             }
         }
     }
 
-    /// Midnight, `move-interval`, and the operator's command.
+    /// Closes the files that are due for rotation: at midnight, after `move-interval`, or on the
+    /// operator's command.
     fn finish_due(&self, next: &mut wire::Ledger, job: &Job<'_>) {
         let now = Timestamp(next.now_ms);
         let today = naming::date(now, job.utc_offset_s);
@@ -312,14 +323,14 @@ impl<D: Disk> Archive<D> {
         self.flush(&mut writer)
     }
 
-    /// Writes what waits to the open file, or to a new one when there is none.
+    /// Writes the buffered rows to the open file, creating a new file if none is open.
     fn flush(&mut self, writer: &mut Writer<'_>) -> Result<(), MachineError> {
         let Some(waiting) = writer.waiting.take() else { return Ok(()) };
         loop {
             if writer.series.open.is_none() {
                 self.begin(writer, &waiting.bytes)?;
             }
-            let open = writer.series.open.as_mut().expect("a file has just been begun");
+            let open = writer.series.open.as_mut().expect("a file has just been created");
             let path = writer.file.naming.directory.join(&open.name);
             let at = open.length_bytes;
             let written = self.insist("write to an accounting file", |disk| {
@@ -346,8 +357,9 @@ impl<D: Disk> Archive<D> {
         }
     }
 
-    /// Begins a file under the next free number of the day. The ledger names it before it exists:
-    /// a file of that name that no ledger names is somebody else's.
+    /// Creates a file with the day's next free number. The name is recorded in the checkpoint
+    /// before the file exists, so a file with a name that the checkpoint does not list was not
+    /// created by this writer.
     fn begin(&mut self, writer: &mut Writer<'_>, rows: &[u8]) -> Result<(), MachineError> {
         let OutFile { definition, format, naming } = writer.file;
         let series = &mut *writer.series;
@@ -382,9 +394,9 @@ impl<D: Disk> Archive<D> {
         self.commit(announced)?;
         let mode = if definition.world_readable { Mode::World } else { Mode::Group };
         let path = naming.directory.join(&name);
-        let what = format!("begin the accounting file {}", path.display());
+        let what = format!("create the accounting file {}", path.display());
         self.insist(&what, |disk| disk.create(&path, &header, mode))?;
-        // Its directory may be new.
+        // The directory may have just been created, so lock it now.
         self.claim(&naming.directory);
         series.open = Some(wire::Segment {
             name,
@@ -400,7 +412,8 @@ impl<D: Disk> Archive<D> {
         Ok(())
     }
 
-    /// Tries until it works. Rows that were accepted must be written, so the group waits.
+    /// Retries `operation` until it succeeds or the node stops. Accepted rows must be written, so
+    /// the group waits in the meantime.
     fn insist<T>(
         &mut self,
         what: &str,
@@ -425,17 +438,17 @@ impl<D: Disk> Archive<D> {
         }
     }
 
-    /// The last entry that is in the files.
+    /// Index of the last log entry that has been written to the files.
     pub(crate) const fn applied(&self) -> u64 {
         self.ledger.applied
     }
 
-    /// The latest time of any entry.
+    /// The latest timestamp of any applied entry.
     pub(crate) const fn now(&self) -> Timestamp {
         Timestamp(self.ledger.now_ms)
     }
 
-    /// The configured files and where they stand.
+    /// The status of each configured file.
     pub(crate) fn figures(&self) -> Vec<FileFigures> {
         let series = |path: &str| self.ledger.series.iter().find(|s| s.path == path);
         let figures =
@@ -443,7 +456,7 @@ impl<D: Disk> Archive<D> {
         self.files.iter().map(figures).collect()
     }
 
-    /// The open files and when they end.
+    /// The open files with their rotation settings.
     pub(crate) fn rotations(&self) -> Rotations {
         Rotations::new(self.files.iter().filter_map(|file| {
             let one = self.ledger.series.iter().find(|s| s.path == file.definition.path)?;
@@ -457,7 +470,7 @@ fn is_interference(error: &io::Error) -> bool {
 }
 
 fn report_interference(path: &Path) {
-    error!("Accounting file {} was removed or cut by another program.", path.display());
+    error!("accounting file {} was removed or truncated by another process", path.display());
 }
 
 #[cfg(test)]

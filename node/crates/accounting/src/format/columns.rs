@@ -1,4 +1,4 @@
-//! From the field lists of a configuration to the columns of a file.
+//! Column selection: resolves the configured field lists to the columns of a file.
 
 use convoy_config::settings::FieldItem;
 use convoy_message::RecordType;
@@ -7,14 +7,15 @@ use super::fields;
 
 /// Prefix of columns that hold a message header.
 pub(crate) const HEADER_PREFIX: &str = "header_";
-/// Prefix of columns that hold a field of a complaint report.
+/// Prefix of columns that hold a field of an FBL complaint (ARF report).
 pub(crate) const REPORT_PREFIX: &str = "arf_";
 
-/// Columns of rows of `kind`, in order, `type` first: what `record-fields` means.
+/// Resolves a `record-fields` list to the ordered columns for rows of `kind`. `type` always comes
+/// first.
 ///
-/// `*` leaves out what a `!name` before it removed, and `!name` removes what stands before it. A
-/// list that only removes starts from `*`. Names of fields come back in their own spelling; names
-/// of headers stay as configured, so that spellings that differ in case are different columns.
+/// `!name` removes a column listed before it, and also excludes it from a later `*`. A list that
+/// only has removals starts from `*`. Field names are returned in their canonical spelling. Header
+/// names stay as configured, so spellings that differ in case are separate columns.
 pub(crate) fn resolve(kind: RecordType, items: &[FieldItem]) -> Vec<String> {
     let mut columns = Selection { names: vec!["type".to_owned()], removed: Vec::new() };
     let removes_only = items.iter().all(|item| matches!(item, FieldItem::Without(_)));
@@ -61,8 +62,8 @@ fn spelled(name: &str) -> String {
     fields::find(name).map_or_else(|| name.to_owned(), |field| field.name.to_owned())
 }
 
-/// Columns of a file that holds several types: those of the first type, then what the next ones
-/// add, each in its order.
+/// The columns of a file with several record types: those of the first type, followed by the new
+/// columns of each further type, in order.
 pub(crate) fn union<'a>(types: impl IntoIterator<Item = &'a [String]>) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
     for name in types.into_iter().flatten() {
@@ -77,7 +78,7 @@ pub(crate) fn union<'a>(types: impl IntoIterator<Item = &'a [String]>) -> Vec<St
 mod tests {
     use super::*;
 
-    /// Reads a field list as the configuration writes it.
+    /// Parses a field list written in configuration syntax.
     fn items(list: &str) -> Vec<FieldItem> {
         list.split(',')
             .map(str::trim)
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_read_in_order() {
+    fn field_lists_are_evaluated_in_order() {
         let check = |list: &str, expected: &str| assert_eq!(header(&[("tq", list)]), expected);
         let all =
             "timeLogged,dsnStatus,dsnDiag,dsnMta,dlvType,dlvSourceIp,dlvDestinationIp,vmta,queue";
@@ -171,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_type_comes_first_and_others_append() {
+    fn columns_of_later_types_are_appended_to_those_of_the_first() {
         let check = |types: &[(&str, &str)], expected: &str| assert_eq!(header(types), expected);
         check(
             &[("d", "timeLogged,orig,rcpt,dlvSourceIp"), ("b", "timeLogged,orig,rcpt,bounceCat")],

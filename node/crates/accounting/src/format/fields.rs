@@ -1,5 +1,5 @@
-//! The fields of accounting files: what each is called, which record types have it, where its value
-//! comes from, and which of them `*` means in which order.
+//! The field table of accounting files: each field's name, the record types that have it and the
+//! source of its value, plus the default columns that `*` expands to.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -14,26 +14,27 @@ use jiff::tz::Offset;
 
 use crate::files::search;
 
-/// What a value depends on besides the record.
+/// The per-file settings that affect field values.
 #[derive(Clone, Debug)]
 pub(crate) struct Style<'a> {
-    /// `iso-times`: dates, or else Unix seconds.
+    /// `iso-times`: whether times are written as dates instead of Unix seconds.
     pub iso_times: bool,
-    /// Seconds east of UTC of the time zone in which dates are written.
+    /// Offset in seconds east of UTC of the time zone in which dates are written.
     pub utc_offset_s: i32,
-    /// `user-string` of the file.
+    /// The file's `user-string` setting.
     pub user_string: &'a str,
-    /// The last date that was written to the file.
+    /// Cache of the last date formatted for this file.
     pub last_date: &'a LastDate,
 }
 
-/// A date with its second, and how far that is east of UTC. Mail that is sent at once was queued in the
-/// second in which it is logged, like that of the rows around it.
+/// A one-entry cache of a formatted date, keyed by second and UTC offset. It hits often, because
+/// mail that is sent immediately is queued and logged in the same second, as are the neighbouring
+/// rows.
 #[derive(Debug, Default)]
 pub(crate) struct LastDate(RefCell<Option<(u64, i32, String)>>);
 
 impl LastDate {
-    /// `YYYY-MM-DD HH:MM:SS±ZZZZ`.
+    /// Formats `at` as `YYYY-MM-DD HH:MM:SS±ZZZZ`.
     fn text(&self, at: Timestamp, utc_offset_s: i32) -> String {
         let mut last = self.0.borrow_mut();
         if let Some((second, offset_s, text)) = &*last
@@ -48,7 +49,7 @@ impl LastDate {
 }
 
 impl Style<'_> {
-    /// A date, or the seconds since 1970.
+    /// Formats a time as a date or as Unix seconds, depending on `iso-times`.
     fn time(&self, at: Timestamp) -> String {
         if !self.iso_times {
             return at.as_secs().to_string();
@@ -61,7 +62,7 @@ impl Style<'_> {
     }
 }
 
-/// `at` in a zone that is always `utc_offset_s` away from UTC.
+/// Converts `at` to a time zone with the fixed offset `utc_offset_s` from UTC.
 pub(crate) fn local(at: Timestamp, utc_offset_s: i32) -> jiff::ZonedDateTime {
     let offset = Offset::from_seconds(utc_offset_s).unwrap_or(Offset::UTC);
     let millis = i64::try_from(at.as_millis()).unwrap_or(i64::MAX);
@@ -72,13 +73,13 @@ pub(crate) fn local(at: Timestamp, utc_offset_s: i32) -> jiff::ZonedDateTime {
 
 type Value = for<'a> fn(&'a Record, &Style<'a>) -> Cow<'a, str>;
 
-/// One field.
+/// The definition of an accounting field.
 pub(crate) struct Field {
-    /// Its name in configurations and header lines.
+    /// The field's name in the configuration and in header lines.
     pub name: &'static str,
-    /// The record types that have it; in others its column is empty.
+    /// The record types that have the field. For other types its column is empty.
     pub types: &'static [RecordType],
-    /// Its value in a record.
+    /// Extracts the field's value from a record.
     pub value: Value,
 }
 
@@ -106,20 +107,21 @@ const fn field(name: &'static str, types: &'static [RecordType], value: Value) -
     Field { name, types, value }
 }
 
-/// What only rows have that were read in a report.
+/// Accessor for a field that only exists in rows created from an inbound bounce or FBL report.
 macro_rules! reported {
     ($field:ident) => {
         |r, _| Cow::Borrowed(r.report.as_ref().map_or("", |report| report.$field.as_str()))
     };
 }
 
-/// Every field but `header_X` and `arf_X`.
+/// All fields except `header_X` and `arf_X`.
 pub(crate) const FIELDS: &[Field] = &[
     field("type", &RecordType::ALL, |r, _| Cow::Borrowed(r.kind.short())),
     field("timeLogged", &RecordType::ALL, |r, s| Cow::Owned(s.time(r.logged_at))),
     field("timeQueued", DBT, |r, s| s.optional_time(r.queued_at)),
     field("timeFirstAttempt", DBT, |r, s| s.optional_time(r.first_attempt_at)),
-    // Goodmail's stamp, gone since 4.5: old configurations name it, mostly to leave it out.
+    // The Goodmail imprint time, which PowerMTA dropped in 4.5. Old configurations still name it,
+    // mostly to exclude it.
     field("timeImprinted", DBT, |_, _| Cow::Borrowed("")),
     field("totalSecondsQueued", DBT, total_seconds_queued),
     field("orig", ALL_BUT_TQ, text!(orig)),
@@ -159,11 +161,13 @@ pub(crate) const FIELDS: &[Field] = &[
     field("dlvTlsVerdict", DBT_TQ, text!(dlv_tls_verdict)),
     field("dlvTlsPolicy", DBT_TQ, text!(dlv_tls_policy)),
     field("dlvTlsGroup", DBT, text!(dlv_tls_group)),
-    // Convoy's own: what `mtactl show message` finds rows of finished messages by.
+    // Specific to Convoy: `mtactl show message` uses this column to find the rows of finished
+    // messages.
     field(search::COLUMN, DBT_R, |r, _| {
         r.message.map_or(Cow::Borrowed(""), |id| Cow::Owned(id.to_string()))
     }),
-    // Empty unless set, as in the files of a node that does not know the field.
+    // Empty rather than `no` when unset, to match the files of a node whose version lacks this
+    // field.
     field("possibleDuplicate", DBT, |r, _| {
         Cow::Borrowed(if r.possible_duplicate { "yes" } else { "" })
     }),
@@ -182,17 +186,17 @@ fn total_seconds_queued<'a>(record: &'a Record, _: &Style<'a>) -> Cow<'a, str> {
     })
 }
 
-/// Finds a field by its name in any case.
+/// Finds a field by name, ignoring case.
 pub(crate) fn find(name: &str) -> Option<&'static Field> {
     FIELDS.iter().find(|field| field.name.eq_ignore_ascii_case(name))
 }
 
-/// Value of the message header `name`, which may be written in any case.
+/// The value of the message header `name`, matched case-insensitively.
 pub(crate) fn header<'a>(record: &'a Record, name: &str) -> &'a str {
     named(&record.headers, name)
 }
 
-/// Value of the report's own field `name`, which may be written in any case.
+/// The value of the field `name` of the inbound report, matched case-insensitively.
 pub(crate) fn report_field<'a>(record: &'a Record, name: &str) -> &'a str {
     record.report.as_ref().map_or("", |report| named(&report.fields, name))
 }
@@ -204,7 +208,7 @@ fn named<'a>(all: &'a [(String, String)], name: &str) -> &'a str {
         .map_or("", |(_, value)| value.as_str())
 }
 
-/// What `*` stands for, `type` not included.
+/// The columns that `*` expands to, excluding `type`.
 #[rustfmt::skip]
 pub(crate) const fn default_columns(kind: RecordType) -> &'static [&'static str] {
     match kind {
@@ -256,17 +260,17 @@ mod tests {
         }
     }
 
-    /// Convoy's own fields and those of TLS stand only where they are named.
+    /// Convoy-specific fields and TLS fields appear only if they are listed explicitly.
     #[test]
-    fn what_tells_of_tls_is_never_among_the_defaults() {
+    fn tls_fields_are_not_default_columns() {
         for kind in RecordType::ALL {
             assert!(default_columns(kind).iter().all(|name| !name.contains("Tls")));
         }
     }
 
-    /// Whoever reads a complaint collects these headers.
+    /// The code that parses FBL complaints collects exactly these headers.
     #[test]
-    fn the_headers_of_complaints_are_those_that_are_collected() {
+    fn default_complaint_columns_match_the_collected_headers() {
         let columns = default_columns(FeedbackLoop).iter();
         let headers: Vec<_> = columns.filter_map(|name| name.strip_prefix("header_")).collect();
         assert_eq!(headers, convoy_config::schema::record_fields::COMPLAINT_HEADERS);
@@ -309,15 +313,15 @@ mod tests {
         check(Some(9_000), "0");
     }
 
-    /// The parser refuses what the collector could not fill, and nothing else.
+    /// The configuration parser accepts exactly the fields that the collector can fill.
     #[test]
-    fn configurations_may_name_exactly_these_fields() {
+    fn configuration_accepts_exactly_the_known_fields() {
         let sorted = |mut types: Vec<RecordType>| {
             types.sort();
             types
         };
         for (name, types) in convoy_config::schema::record_fields::FIELDS {
-            let field = find(name).unwrap_or_else(|| panic!("{name} is accepted and unknown here"));
+            let field = find(name).unwrap_or_else(|| panic!("the configuration accepts {name}, but it is not in the field table"));
             assert_eq!(sorted(field.types.to_vec()), sorted(types.to_vec()), "{name}");
         }
         for field in FIELDS {

@@ -1,4 +1,4 @@
-//! `queue-filter`: which queues' rows a file takes.
+//! The `queue-filter` directive: selects the queues whose rows are written to a file.
 
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_message::RecordType;
@@ -6,7 +6,7 @@ use convoy_proto::wildcard::matches;
 
 use crate::wire;
 
-/// Ordered patterns; the first that matches decides.
+/// An ordered list of patterns; the first match decides.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct QueueFilter {
     patterns: Vec<Pattern>,
@@ -20,7 +20,8 @@ struct Pattern {
 }
 
 impl QueueFilter {
-    /// Takes patterns `domain/vmta`; a pattern without a virtual MTA means the default one.
+    /// Builds a filter from `domain/vmta` patterns. A pattern without a virtual MTA refers to the
+    /// default one.
     pub(crate) fn new(patterns: &[wire::QueuePattern]) -> Self {
         let patterns = patterns
             .iter()
@@ -37,9 +38,9 @@ impl QueueFilter {
         Self { patterns }
     }
 
-    /// Does a row of `kind` about `queue` pass? Without patterns every row does. With patterns a
-    /// queue that none matches does not, so that a list of negated ones passes nothing. Rows about
-    /// no queue (receptions, reports that came by mail) always pass.
+    /// Whether a row of `kind` for `queue` passes the filter. If there are no patterns, every row
+    /// passes. Otherwise a queue that matches no pattern is rejected, so a list of only negated
+    /// patterns passes nothing. Rows that have no queue (receipts and inbound reports) always pass.
     pub(crate) fn passes(&self, kind: RecordType, queue: &str) -> bool {
         let about_queue = match kind {
             RecordType::Delivery
@@ -63,7 +64,7 @@ impl QueueFilter {
     }
 }
 
-/// `[*.]base` is the domain and all below it.
+/// Matches a domain against a pattern. `[*.]base` matches `base` and all its subdomains.
 fn holds(pattern: &str, domain: &str) -> bool {
     let Some(base) = pattern.strip_prefix("[*.]") else { return matches(pattern, domain) };
     let above = domain.strip_suffix(base);
@@ -89,7 +90,7 @@ mod tests {
     fn the_first_matching_pattern_decides() {
         let check = |list: &str, queue: &str, expected: bool| {
             let passes = filter(list).passes(RecordType::Delivery, queue);
-            assert_eq!(passes, expected, "{queue} through {list:?}");
+            assert_eq!(passes, expected, "queue {queue} with filter {list:?}");
         };
         check("", "a.example/v1", true);
         check("a.example/v1", "a.example/v1", true);
@@ -116,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_about_no_queue_pass() {
+    fn rows_without_a_queue_always_pass() {
         let check = |kind, expected: bool| {
             assert_eq!(filter("!*/*").passes(kind, "a.example/v1"), expected, "{kind:?}");
         };

@@ -1,8 +1,8 @@
-//! `privacy-policy`: rows that do not tell who their recipient is. Where local parts become hashes,
-//! rows about the same recipient still have the same one.
+//! Recipient redaction in accounting rows (`privacy-policy`). If local parts are replaced by
+//! hashes, all rows for the same recipient get the same hash.
 //!
-//! What is hidden depends on the definition of the file and on the record alone, so every replica
-//! writes the same bytes.
+//! Redaction depends only on the file's definition and the record, so every replica writes the same
+//! bytes.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -19,10 +19,12 @@ use siphasher::sip::SipHasher24;
 use crate::wire;
 use crate::wire::privacy::Method;
 
-/// Shorter words of a diagnostic are not taken for the name of a mailbox.
+/// Minimum length of a local part for it to be redacted where it appears as a bare word in a
+/// diagnostic.
 const MIN_WORD_BYTES: usize = 3;
 
-/// Columns in which every address is a recipient's, if not always the one of the row.
+/// Columns in which every address is that of a recipient, though not necessarily this row's
+/// recipient.
 const OF_RECIPIENTS: &[&str] = &[
     "header_To",
     "header_Cc",
@@ -32,7 +34,7 @@ const OF_RECIPIENTS: &[&str] = &[
     "arf_Removal-Recipient",
 ];
 
-/// How the rows of a file hide recipients.
+/// The redaction method of a file.
 pub(crate) struct Privacy(Method);
 
 /// Never prints a key.
@@ -42,14 +44,14 @@ impl fmt::Debug for Privacy {
     }
 }
 
-/// The same for one row.
+/// Redacts the values of one row.
 pub(crate) struct Veil<'a> {
     privacy: &'a Privacy,
-    /// Local part and domain of each name that the recipient has, in lower case.
+    /// The lower-case local part and domain of each address of the recipient (`rcpt` and `orcpt`).
     names: Vec<(String, String)>,
 }
 
-/// The policy as the group's log carries it.
+/// Converts the configured policy to the form stored in the group's log.
 pub(crate) fn describe(policy: &Configured) -> wire::Privacy {
     let method = match policy {
         Configured::Redacted(text) => Method::Text(text.clone()),
@@ -60,14 +62,14 @@ pub(crate) fn describe(policy: &Configured) -> wire::Privacy {
 }
 
 impl Privacy {
-    /// None where recipients are told.
+    /// Returns `None` if the file has no privacy policy.
     pub(crate) fn new(file: &wire::AcctFile) -> Option<Self> {
-        // A method that this program does not know hides all the same.
+        // If this version does not know the method, it still redacts, using a fixed text.
         let unknown = || Method::Text("redacted".to_owned());
         file.privacy.as_ref().map(|privacy| Self(privacy.method.clone().unwrap_or_else(unknown)))
     }
 
-    /// For a row about this record.
+    /// Creates the redactor for this record's row.
     pub(crate) fn veil(&self, record: &Record) -> Veil<'_> {
         let original = record.orcpt.split_once(';').map_or("", |(_, address)| address);
         let name = |address: &str| {
@@ -81,8 +83,8 @@ impl Privacy {
         Veil { privacy: self, names }
     }
 
-    /// What stands for a local part. Case does not matter, as to nearly every server, nor do quotes that
-    /// it can do without.
+    /// The replacement for a local part. Case is ignored, as nearly all servers ignore it, and so
+    /// are unnecessary quotes.
     fn stand_in(&self, local: &str) -> String {
         let local = unquoted(local).to_ascii_lowercase();
         match &self.0 {
@@ -108,7 +110,7 @@ impl Privacy {
         }
     }
 
-    /// The text with every address in it hidden.
+    /// Redacts every address in the text.
     fn addresses(&self, text: &str) -> String {
         let mut shown = String::with_capacity(text.len());
         let mut rest = text;
@@ -126,7 +128,7 @@ impl Privacy {
 }
 
 impl Veil<'_> {
-    /// A value of the row as it may be written.
+    /// Redacts the value of one column.
     pub(crate) fn over<'v>(&self, column: &str, value: Cow<'v, str>) -> Cow<'v, str> {
         if value.is_empty() {
             return value;
@@ -150,8 +152,9 @@ impl Veil<'_> {
         })
     }
 
-    /// Servers repeat whom they refuse, and to whom they forwarded. Some name the mailbox alone, which
-    /// is looked for behind the code.
+    /// Redacts an SMTP diagnostic. Servers echo the address they reject, or the one they forwarded
+    /// to. Some give only the local part, so the text after the reply code is also searched for
+    /// that.
     fn diagnostic(&self, text: &str) -> String {
         let shown = self.privacy.addresses(text);
         let said = shown.find(';').map_or(shown.as_str(), |end| &shown[end + 1..]);
@@ -163,7 +166,8 @@ impl Veil<'_> {
         format!("{code}{}", long.fold(words.to_owned(), hide))
     }
 
-    /// Replaces a local part where what stands before and behind it, in lower case, `fits`.
+    /// Replaces each occurrence of a local part for which `fits` accepts the lower-case text before
+    /// and after it.
     fn replace(&self, text: &str, local: &str, fits: impl Fn(&str, &str) -> bool) -> String {
         let lower = text.to_ascii_lowercase();
         let (mut shown, mut done) = (String::with_capacity(text.len()), 0);
@@ -179,15 +183,15 @@ impl Veil<'_> {
     }
 }
 
-/// Does the domain follow, as in addresses, or in return paths that name the recipient behind words of
-/// their own?
+/// Whether the local part is followed by the domain, either as an address (`local@domain`) or in a
+/// VERP return path (`prefix-local=domain`).
 fn is_of(before: &str, after: &str, domain: &str) -> bool {
     let follows =
         |sign: char| after.strip_prefix(sign).is_some_and(|rest| rest.starts_with(domain));
     (begins(before) && follows('@')) || (!domain.is_empty() && follows('='))
 }
 
-/// Does it stand alone? A dot may end the sentence.
+/// Whether the match is a whole word. It may be followed by a full stop.
 fn is_word(before: &str, after: &str) -> bool {
     begins(before) && !after.strip_prefix('.').unwrap_or(after).starts_with(is_of_word)
 }
@@ -200,7 +204,8 @@ fn is_of_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-/// The local part at the end of what stands before an `@`. An apostrophe may be in it, and before it.
+/// Extracts the local part from the end of the text before an `@`. Apostrophes inside it are kept;
+/// leading ones are treated as quotation marks.
 fn local_part(before: &str) -> &str {
     if let Some(quoted) = before.strip_suffix('"') {
         return &before[quoted.rfind('"').unwrap_or(0)..];
@@ -226,12 +231,12 @@ mod tests {
     }
 
     #[test]
-    fn hashes_are_those_of_the_papers() {
+    fn hashes_match_the_published_test_vectors() {
         // SipHash-2-4 of the bytes 0 to 7 under the key 0 to 15, from its authors' test vectors.
         let key = std::array::from_fn(|n| u8::try_from(n).unwrap());
         let input: String = (0..8u8).map(char::from).collect();
         assert_eq!(privacy(&Configured::SipHash(key)).stand_in(&input), "93f5f5799a932462");
-        // RFC 4231, test case 2, whose letters are all small.
+        // RFC 4231, test case 2, whose input is all lower case.
         let hmac = privacy(&Configured::HmacSha256(b"Jefe".to_vec()));
         assert_eq!(
             hmac.stand_in("what do ya want for nothing?"),
@@ -242,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn quotes_that_are_put_around_a_recipient_hide_with_it() {
+    fn quoted_local_parts_are_redacted_with_their_quotes() {
         let privacy = privacy(&Configured::Redacted("X".to_owned()));
         for rcpt in ["ann..lee@b.example", "\"ann..lee\"@b.example"] {
             let record =
@@ -263,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_do_not_tell_who_the_recipient_is() {
+    fn rows_do_not_reveal_the_recipient() {
         let privacy = privacy(&Configured::Redacted("X".to_owned()));
         let record = Record {
             rcpt: "Ann.Lee@b.example".into(),

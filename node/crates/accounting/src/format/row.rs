@@ -1,4 +1,5 @@
-//! The form of one accounting file: its header line, and a record as one of its rows.
+//! Row formatting: the header line of an accounting file, and the encoding of a record as a CSV or
+//! JSON row.
 
 use std::borrow::Cow;
 
@@ -14,7 +15,7 @@ use crate::wire;
 #[derive(Debug)]
 pub(crate) struct Format {
     columns: Vec<String>,
-    /// Per type of record that the file holds, where each column comes from.
+    /// For each record type in the file, the source of each column.
     types: Vec<(RecordType, Vec<Cell>)>,
     last_date: LastDate,
     filter: QueueFilter,
@@ -27,17 +28,17 @@ pub(crate) struct Format {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Syntax {
     Csv,
-    /// One object per line, all values strings; for names that end in `.json`.
+    /// One JSON object per line, with all values as strings. Used for paths that end in `.json`.
     Json,
 }
 
-/// Where the value of a column comes from, in rows of one type.
+/// The source of a column's value for one record type.
 #[derive(Debug)]
 enum Cell {
-    /// The type lacks the column.
+    /// The column is not configured for this record type.
     Empty,
     Filled {
-        /// Headers that replace the value, the first that is not empty.
+        /// Message headers that override the value; the first non-empty one is used.
         instead: Vec<String>,
         source: Source,
     },
@@ -46,7 +47,7 @@ enum Cell {
 enum Source {
     Field(&'static Field),
     Header(String),
-    /// A field of the report that the row was read in.
+    /// A field of the inbound report from which the row was created.
     Report(String),
     /// A field that Convoy does not know or that this type does not have.
     Nothing,
@@ -86,7 +87,7 @@ impl Format {
         }
     }
 
-    /// The first line of every file, and of every start of a pipe.
+    /// The header line, written at the start of every file and whenever a pipe's program starts.
     pub(crate) fn header(&self) -> Vec<u8> {
         match self.syntax {
             Syntax::Csv => csv_line(self.columns.iter().map(String::as_str)),
@@ -94,7 +95,8 @@ impl Format {
         }
     }
 
-    /// The record as a line, or nothing when the file does not take it.
+    /// Formats the record as a line. Returns `None` if the file's record types or queue filter
+    /// exclude it.
     pub(crate) fn row(&self, record: &Record, utc_offset_s: i32) -> Option<Vec<u8>> {
         let (_, cells) = self.types.iter().find(|(kind, _)| *kind == record.kind)?;
         if !self.filter.passes(record.kind, &record.queue) {
@@ -143,7 +145,7 @@ fn cell(file: &wire::AcctFile, kind: RecordType, name: &str, listed: bool) -> Ce
     Cell::Filled { instead, source }
 }
 
-/// What a name that is no field's stands for.
+/// Resolves a column name that is not a known field by its `header_` or `arf_` prefix.
 fn behind_prefix(name: &str) -> Source {
     if let Some(header) = name.strip_prefix(HEADER_PREFIX) {
         return Source::Header(header.to_owned());
@@ -168,17 +170,18 @@ impl Cell {
     }
 }
 
-/// RFC 4180: CRLF at the end, quotes only where a comma, quote or line end needs them.
+/// Formats an RFC 4180 line: it ends in CRLF, and values are quoted only if they contain a comma,
+/// quote or line break.
 fn csv_line<T: AsRef<str>>(values: impl IntoIterator<Item = T>) -> Vec<u8> {
     let mut writer = csv::WriterBuilder::new()
         .terminator(csv::Terminator::CRLF)
         .buffer_capacity(512)
         .from_writer(Vec::with_capacity(512));
     for value in values {
-        writer.write_field(value.as_ref()).expect("a vector takes any number of bytes");
+        writer.write_field(value.as_ref()).expect("writing to a Vec cannot fail");
     }
-    writer.write_record(None::<&[u8]>).expect("the columns never change in number");
-    writer.into_inner().expect("a vector takes any number of bytes")
+    writer.write_record(None::<&[u8]>).expect("the number of columns is constant");
+    writer.into_inner().expect("writing to a Vec cannot fail")
 }
 
 fn json_line<'a>(cells: impl Iterator<Item = ((&'a String, &'a Cell), Cow<'a, str>)>) -> Vec<u8> {

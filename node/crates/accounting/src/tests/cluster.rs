@@ -1,4 +1,5 @@
-//! Three nodes in one process: real queues and Raft groups, links that can be cut.
+//! Cluster tests of accounting: three nodes in one process, with real queues and Raft groups and a
+//! network that can be partitioned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -32,7 +33,7 @@ const LONG: Duration = Duration::from_secs(60);
 const NODES: u64 = 3;
 const PARTITIONS: u32 = 3;
 
-/// The network: who is where, and who is cut off.
+/// The simulated network: the address of each node, and the nodes that are isolated.
 #[derive(Default)]
 struct Network {
     addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
@@ -69,7 +70,7 @@ impl Network {
         let mut socket = TcpStream::connect(address).await?;
         let (near, mut far) = duplex(1 << 20);
         let link = tokio::spawn(async move {
-            // Ends when either side does.
+            // The copy ends when either side closes.
             let _ = copy_bidirectional(&mut far, &mut socket).await;
         });
         self.links.lock().push((from, to, link.abort_handle()));
@@ -77,7 +78,8 @@ impl Network {
     }
 }
 
-/// A web server that all nodes reach, and that does not always say that it has a batch.
+/// A web server that all nodes can reach. It sometimes fails, and sometimes accepts a batch but
+/// loses the response.
 #[derive(Default)]
 struct Hook {
     posts: AtomicU64,
@@ -92,14 +94,14 @@ impl WebServers for Hook {
             n => {
                 let files = BTreeMap::from([(batch.name, batch.body.to_vec())]);
                 self.taken.lock().extend(rows(&files));
-                if n == 2 { Err("the answer is lost".to_owned()) } else { Ok(answer(200)) }
+                if n == 2 { Err("the response was lost".to_owned()) } else { Ok(answer(200)) }
             }
         };
         async { result }.boxed()
     }
 }
 
-/// A node's way to the others.
+/// One node's channels to the other nodes.
 struct Ways {
     me: NodeId,
     network: Arc<Network>,
@@ -136,7 +138,7 @@ impl Peers for Ways {
     }
 }
 
-/// What `runtime` does on a whole node.
+/// Connects to the leader of the accounting group, as the runtime does on a real node.
 struct ToLeader {
     queue: Arc<Queue>,
 }
@@ -148,7 +150,7 @@ impl Connect for ToLeader {
 
     fn collector(&self) -> BoxFuture<'_, Result<Channel, NoCollector>> {
         async move {
-            let leader = self.leader().ok_or_else(|| NoCollector("nobody leads".to_owned()))?;
+            let leader = self.leader().ok_or_else(|| NoCollector("the group has no leader".to_owned()))?;
             self.queue.peers().channel(leader).map_err(NoCollector)
         }
         .boxed()
@@ -243,7 +245,7 @@ impl Node {
         self.server.abort();
     }
 
-    /// Batches that are to be posted, or being written.
+    /// The number of webhook batches that are pending or still being written.
     fn batches(&self) -> usize {
         let hooks = std::fs::read_dir(self.directory.path().join("hooks"));
         hooks.map_or(0, Iterator::count)
@@ -276,7 +278,7 @@ struct Cluster {
     network: Arc<Network>,
     pipes: tempfile::TempDir,
     nodes: Vec<Node>,
-    /// Rows that were certainly stored, and those whose answer was lost.
+    /// Rows known to be stored. `in_doubt` has the rows whose outcome is unknown.
     stored: BTreeSet<String>,
     doubtful: BTreeSet<String>,
 }
@@ -306,7 +308,7 @@ impl Cluster {
         self.nodes.iter().find(|node| node.id == id).unwrap()
     }
 
-    /// Gives a group a replica on every node.
+    /// Places a replica of the group on every node.
     async fn spread(&self, group: GroupId) {
         let voters = (1..=NODES).map(NodeId).collect();
         let placement = Placement { voters, ..Placement::default() };
@@ -319,7 +321,7 @@ impl Cluster {
         timeout(LONG, moved).await.expect("the group is on all nodes");
     }
 
-    /// Who leads, as the most recent of those see it that are not cut off.
+    /// The group's leader according to the nodes that are not isolated.
     fn leader(&self, group: GroupId) -> Option<NodeId> {
         let cut = self.network.cut.lock().clone();
         let reached = self.nodes.iter().filter(|node| !cut.contains(&node.id));
@@ -327,7 +329,7 @@ impl Cluster {
         seen.find(|leader| !cut.contains(leader))
     }
 
-    /// Lets another node lead, if it will.
+    /// Tries to transfer leadership of the group to `next`.
     async fn lead(&self, group: GroupId, next: NodeId) {
         let Some(leader) = self.leader(group).filter(|leader| *leader != next) else { return };
         if self.node(leader).queue.transfer(group, next).await.is_ok() {
@@ -338,7 +340,7 @@ impl Cluster {
         }
     }
 
-    /// Records a row on some node, in some partition.
+    /// Records a row on the given node, in the given partition.
     async fn record(&mut self, node: usize, partition: u32, name: String) {
         let record =
             Record { rcpt: name.clone(), ..Record::new(RecordType::Delivery, Timestamp(0)) };
@@ -374,7 +376,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until the web server has all batches, and no node has any.
+    /// Waits until the web server has received all batches and every node has removed them.
     async fn post(&self) {
         self.nodes[0].accounting.rotate(None).await.expect("a collector");
         let posted = async {
@@ -382,26 +384,26 @@ impl Cluster {
                 sleep(Duration::from_millis(50)).await;
             }
         };
-        timeout(LONG, posted).await.expect("batches go once they are posted");
+        timeout(LONG, posted).await.expect("batches are removed once they are posted");
         let taken = self.network.hook.taken.lock();
         let missing: Vec<_> = self.stored.difference(&taken).collect();
         assert!(missing.is_empty(), "{missing:?} were not posted");
     }
 
-    /// The files are the same everywhere and have every row once.
+    /// Asserts that all nodes have identical files that contain every row exactly once.
     fn check(&self, context: &str) {
         let files = self.nodes[0].files();
-        assert!(files.len() > 1, "{context}: files fill up");
+        assert!(files.len() > 1, "{context}: expected several files after rotation by size");
         for node in &self.nodes {
             assert_eq!(node.files(), files, "{context}: {}", node.id);
         }
         let all = rows(&files);
         let once: BTreeSet<String> = all.iter().cloned().collect();
-        assert_eq!(all.len(), once.len(), "{context}: a row is there twice");
+        assert_eq!(all.len(), once.len(), "{context}: duplicate row");
         let missing: Vec<_> = self.stored.difference(&once).collect();
         assert!(missing.is_empty(), "{context}: {missing:?} are missing");
         let known: BTreeSet<_> = self.stored.union(&self.doubtful).cloned().collect();
-        assert!(once.is_subset(&known), "{context}: rows that nobody recorded");
+        assert!(once.is_subset(&known), "{context}: found rows that were never recorded");
         for partition in 0..PARTITIONS {
             let prefix = format!("{partition}-");
             let certain = all.iter().filter(|row| self.stored.contains(*row));
@@ -412,7 +414,8 @@ impl Cluster {
         }
     }
 
-    /// Rows that pipes were given. Headers of programs that were started are left out.
+    /// The rows that were written to pipes, without the header line that each started process
+    /// receives.
     fn piped(&self) -> Vec<String> {
         let text = std::fs::read_to_string(self.pipes.path().join("pipe")).unwrap_or_default();
         let lines = text.lines().filter_map(|line| line.strip_prefix("d,"));
@@ -427,7 +430,7 @@ impl Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rows_of_all_nodes_reach_the_collector_once_wherever_it_is() {
+async fn rows_of_all_nodes_are_written_once_across_leader_changes() {
     let seed = 7;
     let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
     let mut cluster = Cluster::start().await;
@@ -453,7 +456,7 @@ async fn rows_of_all_nodes_reach_the_collector_once_wherever_it_is() {
                 cluster.lead(GroupId::partition(partition), next).await;
             }
             2 => {
-                // The collector does not hear of its successor.
+                // Isolate the collector, so that it does not learn that it has been replaced.
                 let leader = cluster.leader(GroupId::ACCOUNTING);
                 cluster.network.cut_off(leader.unwrap_or(next));
             }
@@ -474,30 +477,30 @@ async fn rows_of_all_nodes_reach_the_collector_once_wherever_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_cannot_write_holds_up_nobody_else() {
+async fn follower_that_cannot_write_does_not_block_other_nodes() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader(GroupId::ACCOUNTING).unwrap();
     let term = cluster.node(leader).queue.leads(GroupId::ACCOUNTING);
     let hindered = cluster.nodes.iter().position(|node| node.id != leader).unwrap();
-    // The directory of its files cannot be made.
+    // A regular file prevents the node from creating its accounting directory.
     let obstacle = cluster.nodes[hindered].directory.path().join("files");
     std::fs::write(&obstacle, "").unwrap();
     for number in 0..50 {
         cluster.record(hindered, number % PARTITIONS, format!("{}-{number}", number % 3)).await;
     }
-    assert_eq!(cluster.stored.len(), 50, "mail goes on everywhere");
+    assert_eq!(cluster.stored.len(), 50, "all rows are stored despite the failing replica");
     for node in &cluster.nodes {
-        timeout(LONG, node.accounting.drain()).await.expect("the collector takes all rows");
+        timeout(LONG, node.accounting.drain()).await.expect("the collector accepts all rows");
     }
     let complains = async {
         while cluster.nodes[hindered].accounting.hindrance().is_none() {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(LONG, complains).await.expect("the replica says what it lacks");
+    timeout(LONG, complains).await.expect("the replica reports its write error");
     assert!(cluster.nodes[hindered].files().is_empty());
     let still = cluster.node(leader).queue.leads(GroupId::ACCOUNTING);
-    assert_eq!((still, term.is_some()), (term, true), "nobody was elected meanwhile");
+    assert_eq!((still, term.is_some()), (term, true), "no election took place");
     assert_eq!(cluster.node(leader).accounting.hindrance(), None);
     std::fs::remove_file(&obstacle).unwrap();
     cluster.settle().await;
@@ -507,7 +510,7 @@ async fn a_replica_that_cannot_write_holds_up_nobody_else() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_collector_that_cannot_write_gives_way() {
+async fn collector_that_cannot_write_steps_down() {
     let mut cluster = Cluster::start().await;
     let first = cluster.leader(GroupId::ACCOUNTING).unwrap();
     let obstacle = cluster.node(first).directory.path().join("files");
@@ -516,13 +519,13 @@ async fn a_collector_that_cannot_write_gives_way() {
         cluster.record(1, 0, format!("0-{number}")).await;
     }
     for node in &cluster.nodes {
-        timeout(LONG, node.accounting.drain()).await.expect("another one takes the rows");
+        timeout(LONG, node.accounting.drain()).await.expect("a new collector accepts the rows");
     }
     let second = cluster.leader(GroupId::ACCOUNTING);
     assert!(second.is_some_and(|second| second != first), "{second:?}");
     assert!(!cluster.node(second.unwrap()).files().is_empty());
     std::fs::remove_file(&obstacle).unwrap();
     cluster.settle().await;
-    cluster.check("gave way");
+    cluster.check("after stepping down");
     cluster.stop().await;
 }

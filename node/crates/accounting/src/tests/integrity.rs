@@ -1,4 +1,5 @@
-//! Damaged accounting files and ledgers, and stores that are behind their files.
+//! Tests of damaged accounting files and checkpoints, and of stores that are older than their
+//! files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -46,7 +47,8 @@ fn definition() -> wire::AcctFile {
     }
 }
 
-/// An entry made `second` seconds after noon. Each row has its position, second and recipient.
+/// Builds an entry created `second` seconds after noon. Each row is given as its position, second
+/// and recipient.
 fn entry(second: u64, rows: &[(u64, u64, &str)]) -> wire::Entry {
     let rows = rows.iter().map(|(index, second, rcpt)| {
         let record = Record::new(RecordType::Delivery, Timestamp(NOON + 1000 * second));
@@ -91,7 +93,8 @@ impl Replica {
         self.machine.opened(&self.state).unwrap();
     }
 
-    /// Restarts with the state after these entries, and the files as they are.
+    /// Restarts with the state rolled back to just after these entries, leaving the files
+    /// unchanged.
     fn restart_after(&mut self, log: &[wire::Entry]) {
         let earlier = Self::new(false, log);
         (self.state, self.index) = (earlier.state, earlier.index);
@@ -132,7 +135,7 @@ impl Replica {
         self.directory.path().join(name)
     }
 
-    /// Runs a pass of the scrub; gives all that has been reported since the start.
+    /// Runs one scrub pass and returns all damage reported since startup.
     fn scrub(&self) -> Vec<(PathBuf, Repair)> {
         let integrity = Arc::clone(&self.foundation.board.integrity);
         Verifier { integrity, stopping: watch::channel(false).1 }.pass();
@@ -168,7 +171,7 @@ const FAULTS: [fn(&Path); 4] = [
 ];
 
 #[test]
-fn a_single_node_names_a_damaged_file_as_lost_and_goes_on() {
+fn single_node_reports_a_damaged_file_as_lost_and_continues() {
     for (fault, restarts) in FAULTS.into_iter().flat_map(|fault| [(fault, false), (fault, true)]) {
         let mut replica = Replica::new(false, &log(definition()));
         assert_eq!(replica.scrub(), []);
@@ -200,7 +203,7 @@ fn a_member_keeps_writing_a_damaged_file_at_the_same_offsets() {
 }
 
 #[test]
-fn a_finished_file_may_be_taken_away_but_not_changed() {
+fn removing_a_finished_file_is_not_damage_but_changing_it_is() {
     let mut replica = Replica::new(false, &log(definition()));
     replica.apply(&[rotation()]);
     fs::rename(replica.path(FIRST), replica.path("taken")).unwrap();
@@ -210,7 +213,7 @@ fn a_finished_file_may_be_taken_away_but_not_changed() {
     flip(&replica.path(FIRST));
     assert_eq!(replica.scrub(), [(replica.path(FIRST), Repair::Impossible)]);
     fs::copy(replica.path("taken"), replica.path(FIRST)).unwrap();
-    assert_eq!(replica.scrub(), [], "the operator has restored it");
+    assert_eq!(replica.scrub(), [], "the operator has restored the file");
 }
 
 #[test]
@@ -276,7 +279,7 @@ async fn only_good_copies_of_accounting_files_are_served() {
 }
 
 #[test]
-fn either_slot_of_the_ledger_restores_the_other() {
+fn either_checkpoint_slot_restores_the_other() {
     for slot in ["state/ledger.0", "state/ledger.1"] {
         for fault in FAULTS {
             let mut replica = Replica::new(false, &log(definition()));
@@ -292,7 +295,7 @@ fn either_slot_of_the_ledger_restores_the_other() {
 }
 
 #[test]
-fn a_lost_or_outdated_ledger_costs_no_row_and_no_batch() {
+fn lost_or_outdated_checkpoint_loses_no_rows_or_batches() {
     for is_outdated in [false, true] {
         let log = log(wire::AcctFile { post_interval_s: Some(60), ..definition() });
         let mut replica = Replica::new(false, &log[..2]);
@@ -332,7 +335,8 @@ fn an_emptied_store_is_refilled_without_writing_a_row_twice() {
     let mut log = log(definition());
     log.extend([rotation(), entry(6, &[(5, 6, "e")]), entry(7, &[(6, 7, "f")])]);
     log.push(entry(8, &[(7, 8, "g")]));
-    // By the log alone, and by a snapshot that is behind, level with or ahead of the files.
+    // Refill from the log alone, and from a snapshot that is older than, equal to or newer than the
+    // files.
     for snapshot in [0, 2, 6, 7] {
         let mut replica = Replica::new(true, &log[..6]);
         replica.restart_after(&[]);
@@ -348,9 +352,10 @@ fn an_emptied_store_is_refilled_without_writing_a_row_twice() {
 #[test]
 fn a_salvaged_store_neither_repeats_nor_loses_rows() {
     let log = log(definition());
-    // The partition resends `c`; it has lost `d` and gives its position to a new row.
+    // The partition resends `c`. It has lost `d` and reuses that position for a new row.
     let later = [entry(60, &[(3, 3, "c")]), entry(61, &[(4, 61, "x")]), entry(62, &[(5, 62, "y")])];
-    // Entries of Raft itself may carry the new ones beyond the last index in the files.
+    // Raft's internal entries may push the indexes of the new entries past the last index in the
+    // files.
     for (skipped, restarts) in [(0, false), (0, true), (5, false), (5, true)] {
         let mut replica = Replica::new(false, &log);
         replica.restart_after(&log[..1]);

@@ -1,9 +1,10 @@
-//! Records on their way to a web server that behaves as told.
+//! Tests of webhook delivery against a scripted web server.
 
 use super::*;
 use crate::{Answer, Batch, WebServers, wire};
 
-/// A web server that refuses what has a certain text, and answers everything else alike.
+/// A web server that rejects batches containing the `unwanted` text and returns a fixed status for
+/// all others.
 #[derive(Default)]
 struct Server {
     status: AtomicU64,
@@ -17,7 +18,7 @@ impl Server {
         Arc::new(Self { status: AtomicU64::new(status), ..Self::default() })
     }
 
-    /// Recipients in the batches that it has, in the order in which they came.
+    /// The recipients in the accepted batches, in order of arrival.
     fn recipients(&self) -> Vec<String> {
         let taken = self.taken.lock();
         let mut recipients = Vec::new();
@@ -56,14 +57,14 @@ async fn start(server: &Arc<Server>) -> Node {
     Node::start_with(file, Arc::clone(server) as _).await
 }
 
-/// A row that is a batch of its own.
+/// Writes one row and rotates, which produces a batch of one row.
 async fn batch(node: &Node, index: u64) {
     node.rows.add(partition(0), index, 1);
     node.drained().await;
     node.accounting.rotate(None).await.unwrap();
 }
 
-/// Waits until posting stands as wanted.
+/// Waits until the webhook statistics satisfy `wanted`.
 async fn until(node: &Node, wanted: impl Fn(&PostFigures) -> bool) -> PostFigures {
     let looking = async {
         loop {
@@ -75,11 +76,11 @@ async fn until(node: &Node, wanted: impl Fn(&PostFigures) -> bool) -> PostFigure
         }
     };
     let found = timeout(LONG, looking).await;
-    found.unwrap_or_else(|_| panic!("posting does not get there"))
+    found.unwrap_or_else(|_| panic!("timed out waiting for the webhook statistics"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_was_away_gets_every_batch_in_order() {
+async fn server_receives_every_batch_in_order_after_an_outage() {
     let server = Server::answering(0);
     let node = start(&server).await;
     for index in 1..=3 {
@@ -90,7 +91,7 @@ async fn a_server_that_was_away_gets_every_batch_in_order() {
     server.status.store(503, Ordering::SeqCst);
     let tries = server.tries.load(Ordering::SeqCst);
     until(&node, |_| server.tries.load(Ordering::SeqCst) > tries + 1).await;
-    assert_eq!(node.written().len(), 3, "nothing goes before it is taken");
+    assert_eq!(node.written().len(), 3, "no batch is removed before it is accepted");
     server.status.store(200, Ordering::SeqCst);
     until(&node, |f| f.posted == 3 && f.waiting == 0 && f.failing.is_none()).await;
     assert_eq!(server.recipients(), ["p0.1.0", "p0.2.0", "p0.3.0"]);
@@ -100,7 +101,7 @@ async fn a_server_that_was_away_gets_every_batch_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_that_is_refused_holds_up_no_other() {
+async fn rejected_batch_does_not_block_later_ones() {
     let server = Server::answering(200);
     *server.unwanted.lock() = Some("p0.1.0".to_owned());
     let node = start(&server).await;
@@ -116,7 +117,7 @@ async fn a_batch_that_is_refused_holds_up_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_next_collector_posts_what_the_last_one_left() {
+async fn next_collector_posts_the_batches_of_the_previous_one() {
     let (away, server) = (Server::answering(0), Server::answering(200));
     let (first, next) = (start(&away).await, start(&server).await);
     next.group.leads.store(false, Ordering::SeqCst);
@@ -128,7 +129,7 @@ async fn the_next_collector_posts_what_the_last_one_left() {
     next.group.leads.store(true, Ordering::SeqCst);
     until(&next, |f| f.posted == 1).await;
     assert_eq!(server.recipients(), ["p0.1.0"]);
-    // The old one removes its copy when it hears of it.
+    // The old collector removes its copy when it applies the entry.
     first.group.follow(&next.group);
     assert_eq!(first.written(), [""; 0]);
 }

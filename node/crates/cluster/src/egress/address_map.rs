@@ -1,4 +1,4 @@
-//! On which nodes source addresses exist, as far as it is known here.
+//! The address-to-node map: which nodes have which source addresses, as far as this node knows.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -11,26 +11,27 @@ use convoy_state::meta::model::{Cluster, Standing};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-/// Addresses whose last owner is remembered.
+/// Maximum number of addresses whose last owner is remembered.
 const HAD_MAX: usize = 10_000;
 
-/// What is known. Addresses that are not in the table exist nowhere.
+/// The lookup table. An address that is not in it exists on no node.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Table {
-    /// There are no other nodes, or nobody has looked yet: every address is taken to be here.
+    /// Whether every address is assumed to be local, because there are no other nodes or no scan
+    /// has run yet.
     all_here: bool,
     places: HashMap<IpAddr, Places>,
 }
 
-/// From what the table is made.
+/// The inputs from which the table is built.
 #[derive(Debug, Default)]
 struct Facts {
     cluster: Arc<Cluster>,
-    /// None before the first look.
+    /// The local addresses; `None` before the first scan.
     present: Option<BTreeSet<IpAddr>>,
-    /// Nodes that do not answer.
+    /// Nodes that do not respond.
     down: BTreeSet<NodeId>,
-    /// Who had an address last.
+    /// The last known owner of each address.
     had: BTreeMap<IpAddr, NodeId>,
 }
 
@@ -62,7 +63,8 @@ impl Facts {
         Table { all_here: false, places }
     }
 
-    /// Remembers who has what, before it may go.
+    /// Records the current owner of each address, so that it is still known after the address
+    /// disappears.
     fn remember(&mut self) {
         let members = &self.cluster.members;
         for (node, member) in members {
@@ -76,14 +78,14 @@ impl Facts {
     }
 }
 
-/// The table and its sources.
+/// The lookup table and its inputs.
 pub(super) struct Whereabouts {
     me: NodeId,
     facts: Mutex<Facts>,
     table: ArcSwap<Table>,
-    /// Counts the times that an address came back.
+    /// Incremented whenever an address becomes usable.
     changes: watch::Sender<u64>,
-    /// Rung when a node does not answer any more.
+    /// Notified when a node stops responding.
     pub(super) alarm: Notify,
 }
 
@@ -103,12 +105,12 @@ impl Whereabouts {
         table.places.get(&address).cloned().unwrap_or_default()
     }
 
-    /// Was it found on this node, or does nobody have to ask?
+    /// Whether the address exists on this node, or is assumed to.
     pub(super) fn is_here(&self, address: IpAddr) -> bool {
         self.places(address).here
     }
 
-    /// Are there no other nodes?
+    /// Whether this is the only node, or no scan has run yet.
     pub(super) fn is_alone(&self) -> bool {
         self.table.load().all_here
     }
@@ -128,26 +130,26 @@ impl Whereabouts {
         self.update(|facts| facts.present = Some(present));
     }
 
-    /// A node does not answer.
+    /// Marks a node as down.
     pub(super) fn went_down(&self, node: NodeId) {
         self.update(|facts| {
             if facts.cluster.members.contains_key(&node) && facts.down.insert(node) {
-                tracing::warn!("{node} does not answer; its source addresses are not used for now");
+                tracing::warn!("{node} does not respond, its source addresses are temporarily not used");
                 self.alarm.notify_one();
             }
         });
     }
 
-    /// It answers again.
+    /// Marks a node as up again.
     pub(super) fn came_up(&self, node: NodeId) {
         self.update(|facts| {
             if facts.down.remove(&node) {
-                tracing::info!("{node} answers again; its source addresses are used");
+                tracing::info!("{node} responds again, its source addresses are back in use");
             }
         });
     }
 
-    /// Other nodes with source addresses that are taken to be up.
+    /// The other nodes that have source addresses and are considered up.
     pub(super) fn owners(&self) -> Vec<NodeId> {
         let facts = self.facts.lock();
         let others = facts.cluster.members.iter().filter(|(node, _)| **node != self.me);
@@ -155,7 +157,7 @@ impl Whereabouts {
         owners.map(|(node, _)| *node).filter(|node| !facts.down.contains(node)).collect()
     }
 
-    /// Nodes that do not answer.
+    /// The nodes that are marked as down.
     pub(super) fn down(&self) -> Vec<NodeId> {
         self.facts.lock().down.iter().copied().collect()
     }
@@ -172,7 +174,7 @@ impl Whereabouts {
     }
 }
 
-/// Can some address be used that could not be used before?
+/// Whether any address has become usable that was not before.
 fn has_gained(old: &Table, new: &Table) -> bool {
     if old.all_here || new.all_here {
         return old.all_here != new.all_here;
@@ -216,11 +218,11 @@ mod tests {
     }
 
     #[test]
-    fn a_node_alone_takes_every_address_to_be_here() {
+    fn single_node_assumes_every_address_is_local() {
         let known = Whereabouts::new(ME);
         assert_eq!(known.places(address(1)), here());
         known.set_present(BTreeSet::new());
-        assert_eq!(known.places(address(1)), here(), "binding will tell");
+        assert_eq!(known.places(address(1)), here(), "a missing address is only detected when binding");
         known.set_cluster(cluster(&[(1, &[], Standing::Active)]));
         assert!(known.is_alone());
         known.set_cluster(cluster(&[(1, &[], Standing::Active), (2, &[], Standing::Active)]));
@@ -228,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_found_here_counts_and_what_others_say_of_themselves() {
+    fn map_combines_the_local_scan_with_addresses_announced_by_peers() {
         let known = Whereabouts::new(ME);
         known.set_present([address(1)].into());
         known.set_cluster(cluster(&[
@@ -238,7 +240,7 @@ mod tests {
             (4, &[5], Standing::Removing),
         ]));
         assert_eq!(known.places(address(1)), Places { here: true, ..on(&[3]) });
-        assert_eq!(known.places(address(2)), had(1), "it went since this node said so");
+        assert_eq!(known.places(address(2)), had(1), "the address has disappeared since this node announced it");
         assert_eq!(known.places(address(3)), on(&[2]));
         assert_eq!(known.places(address(4)), on(&[2, 3]));
         assert_eq!(known.places(address(5)), had(4));
@@ -246,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_come_and_go_with_their_node() {
+    fn address_availability_follows_node_liveness() {
         let known = Whereabouts::new(ME);
         let changes = known.changes();
         let count = || *changes.borrow();
@@ -256,7 +258,7 @@ mod tests {
         let first = count();
         assert_eq!(known.owners(), [NodeId(2)]);
         known.went_down(NodeId(2));
-        assert!(known.owners().is_empty(), "it is asked as one that is down");
+        assert!(known.owners().is_empty(), "a node that is down is probed separately");
         assert_eq!((known.places(address(7)), count()), (had(2), first));
         assert_eq!(known.down(), [NodeId(2)]);
         known.came_up(NodeId(2));
@@ -266,6 +268,6 @@ mod tests {
         known.set_present([address(7)].into());
         assert_eq!((known.places(address(7)), count()), (here(), first + 2));
         known.went_down(NodeId(9));
-        assert!(known.down().is_empty(), "nobody knows that node");
+        assert!(known.down().is_empty(), "an unknown node is not marked as down");
     }
 }

@@ -1,18 +1,19 @@
-//! How many tunnels there are on this node for others, and whether more may come.
+//! Admission control for tunnels: counts the tunnels of other nodes through this one, and decides
+//! whether more may be opened.
 
 use std::time::Duration;
 
 use convoy_base::descriptors::{self, Consumer, Lease};
 use tokio::sync::watch;
 
-/// What tunnels may do.
+/// The admission phase.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
     #[default]
     Open,
-    /// No more come.
+    /// No new tunnels are admitted.
     Draining,
-    /// All end.
+    /// All tunnels must close.
     Ended,
 }
 
@@ -23,18 +24,18 @@ struct State {
     most: usize,
 }
 
-/// Why a tunnel may not be opened.
+/// The reason for rejecting a tunnel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Shut {
-    /// There are as many as may be.
+    /// The maximum number of tunnels has been reached.
     #[error("it has as many tunnels as it may have")]
     Full,
-    /// The node stops.
+    /// The node is stopping.
     #[error("it is about to stop")]
     Stopping,
 }
 
-/// Counts tunnels.
+/// Counts and limits the open tunnels.
 #[derive(Debug)]
 pub(super) struct Gate {
     state: watch::Sender<State>,
@@ -45,7 +46,7 @@ impl Gate {
         Self { state: watch::Sender::new(State { most, ..State::default() }) }
     }
 
-    /// Lets one more in.
+    /// Admits one more tunnel.
     pub(super) fn enter(&self) -> Result<Pass, Shut> {
         let _socket = descriptors::try_lease(Consumer::Tunnel).ok_or(Shut::Full)?;
         let mut shut = None;
@@ -63,17 +64,18 @@ impl Gate {
         }
     }
 
-    /// Is the node about to stop?
+    /// Whether the node is about to stop.
     pub(super) fn is_draining(&self) -> bool {
         self.state.borrow().phase != Phase::Open
     }
 
-    /// Tunnels that are open.
+    /// The number of open tunnels.
     pub(super) fn count(&self) -> usize {
         self.state.borrow().count
     }
 
-    /// Lets nobody in any more and waits for those inside; after `grace` they are ended.
+    /// Stops admitting tunnels and waits for the open ones to finish. After `grace` they are
+    /// closed.
     pub(super) async fn drain(&self, grace: Duration) {
         self.state.send_modify(|state| state.phase = Phase::Draining);
         let mut state = self.state.subscribe();
@@ -84,7 +86,7 @@ impl Gate {
     }
 }
 
-/// The right to one tunnel.
+/// A permit for one tunnel.
 #[derive(Debug)]
 pub(super) struct Pass {
     state: watch::Sender<State>,
@@ -98,10 +100,10 @@ impl Pass {
         drop(state.wait_for(|state| state.phase != Phase::Open).await);
     }
 
-    /// Resolves when the tunnel has to end.
+    /// Resolves when the tunnel must close.
     pub(super) async fn ended(&self) {
         let mut state = self.state.subscribe();
-        // The sender is held here.
+        // This cannot fail, because `self` holds the sender.
         drop(state.wait_for(|state| state.phase == Phase::Ended).await);
     }
 }
@@ -117,17 +119,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn no_more_come_in_than_may() {
+    async fn tunnels_beyond_the_limit_are_rejected() {
         let gate = Gate::new(2);
         let (one, _two) = (gate.enter().unwrap(), gate.enter().unwrap());
         assert_eq!(gate.enter().unwrap_err(), Shut::Full);
         drop(one);
         assert!(gate.enter().is_ok());
-        assert_eq!(gate.count(), 1, "the last one has left again");
+        assert_eq!(gate.count(), 1, "the last permit was released again");
     }
 
     #[tokio::test]
-    async fn a_drain_waits_and_then_ends_what_is_left() {
+    async fn drain_waits_and_then_closes_the_remaining_tunnels() {
         let gate = Gate::new(2);
         let pass = gate.enter().unwrap();
         let waiting = async {

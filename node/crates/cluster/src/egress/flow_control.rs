@@ -1,22 +1,22 @@
-//! How much one direction of a tunnel may have on its way.
+//! Credit-based flow control for each direction of a tunnel.
 //!
-//! HTTP/2 bounds each call too, but all calls of a connection share one window: a few slow servers
-//! would hold it, and with it every other tunnel and snapshot. So a receiver always takes what
-//! comes, keeps at most [`WINDOW`] bytes of it, and says when it has passed them on.
+//! HTTP/2 also limits each call, but all calls on a connection share one window. A few slow servers
+//! could exhaust it and block every other tunnel and snapshot. A receiver therefore always accepts
+//! incoming data, buffers at most [`WINDOW`] bytes, and returns credit once it has forwarded them.
 
-/// Bytes that may be under way or kept by the receiver, in each direction of a tunnel.
+/// Maximum bytes in flight or buffered by the receiver, in each direction of a tunnel.
 pub(super) const WINDOW: u32 = 128 << 10;
-/// Bytes of one frame.
+/// Maximum size of one frame.
 pub(super) const FRAME_MAX: usize = 64 << 10;
-/// Room is given back in portions of at least this.
+/// Minimum amount of credit that is returned at a time.
 const PORTION: u32 = WINDOW / 4;
 
-/// The other side does not keep to the window.
+/// The other side violated the flow control window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("more bytes than there was room for")]
 pub(super) struct Overrun;
 
-/// What a sender may still send.
+/// The sender's remaining credit in bytes.
 #[derive(Debug)]
 pub(super) struct Allowance(u32);
 
@@ -27,18 +27,18 @@ impl Default for Allowance {
 }
 
 impl Allowance {
-    /// Bytes that the next frame may have.
+    /// The maximum size of the next frame.
     pub(super) fn most(&self) -> usize {
         FRAME_MAX.min(self.0 as usize)
     }
 
-    /// `count` bytes were sent, not more than [`Self::most`].
+    /// Consumes credit for `count` sent bytes, which must not exceed `max_frame_bytes`.
     pub(super) fn spend(&mut self, count: usize) {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
-        self.0 = self.0.checked_sub(count).expect("the frame was cut to the allowance");
+        self.0 = self.0.checked_sub(count).expect("the frame was limited to the available credit");
     }
 
-    /// The receiver has passed on `count` bytes.
+    /// Adds credit for `count` bytes that the receiver has forwarded.
     pub(super) fn grant(&mut self, count: u32) -> Result<(), Overrun> {
         let sum = self.0.checked_add(count).filter(|sum| *sum <= WINDOW);
         self.0 = sum.ok_or(Overrun)?;
@@ -46,24 +46,25 @@ impl Allowance {
     }
 }
 
-/// What a receiver keeps, and what it owes the sender.
+/// The receiver's side of the window: bytes received, and credit owed to the sender.
 #[derive(Debug, Default)]
 pub(super) struct Intake {
-    /// Came and was not given back yet.
+    /// Bytes received for which no credit has been returned yet.
     taken: u32,
-    /// Passed on and not given back yet.
+    /// Bytes already forwarded for which no credit has been returned yet.
     owed: u32,
 }
 
 impl Intake {
-    /// `count` bytes came.
+    /// Accounts for `count` received bytes.
     pub(super) fn take(&mut self, count: usize) -> Result<(), Overrun> {
         let sum = u32::try_from(count).ok().and_then(|count| self.taken.checked_add(count));
         self.taken = sum.filter(|sum| *sum <= WINDOW && count <= FRAME_MAX).ok_or(Overrun)?;
         Ok(())
     }
 
-    /// `count` bytes were passed on; gives what the sender is to be told, once it is worth it.
+    /// Accounts for `count` forwarded bytes. Returns the credit to send once enough has
+    /// accumulated.
     pub(super) fn passed(&mut self, count: usize) -> Option<u32> {
         self.owed += u32::try_from(count).unwrap_or(u32::MAX);
         if self.owed < PORTION {
@@ -79,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sender_never_has_more_than_the_window_under_way() {
+    fn bytes_in_flight_never_exceed_the_window() {
         let (mut allowance, mut intake) = (Allowance::default(), Intake::default());
         let mut kept = 0;
         let mut state = 7_u64;
@@ -96,12 +97,12 @@ mod tests {
             if let Some(credit) = intake.passed(passed) {
                 allowance.grant(credit).unwrap();
             }
-            assert!(kept > 0 || allowance.most() > 0, "nothing moves any more");
+            assert!(kept > 0 || allowance.most() > 0, "flow control is deadlocked");
         }
     }
 
     #[test]
-    fn who_sends_or_gives_back_too_much_is_found_out() {
+    fn excess_data_or_credit_is_detected() {
         let mut intake = Intake::default();
         assert_eq!(intake.take(FRAME_MAX + 1), Err(Overrun));
         for _ in 0..WINDOW as usize / FRAME_MAX {

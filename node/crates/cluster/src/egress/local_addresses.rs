@@ -1,4 +1,4 @@
-//! Which of the configured source addresses exist on this node.
+//! Local address detection: finds out which of the configured source addresses exist on this node.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -7,17 +7,17 @@ use std::net::{IpAddr, UdpSocket};
 use convoy_config::Config;
 use rustix::io::Errno;
 
-/// Finds out whether an address exists on this node.
+/// Checks whether an address exists on this node.
 pub trait Look: Send + Sync + 'static {
-    /// Blocks for a moment.
+    /// Whether `address` exists on this node. May block briefly.
     ///
     /// # Errors
     ///
-    /// When it could not be found out.
+    /// Fails if that cannot be determined.
     fn has(&self, address: IpAddr) -> io::Result<bool>;
 }
 
-/// Asks the system: a socket can be bound to an address that exists.
+/// Asks the operating system: an address exists if a socket can be bound to it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct System;
 
@@ -26,7 +26,7 @@ impl Look for System {
         match UdpSocket::bind((address, 0)) {
             Ok(_) => Ok(true),
             Err(error) => match Errno::from_io_error(&error) {
-                // The second one is a family that the system does not have.
+                // `EAFNOSUPPORT` means that the system lacks the whole address family.
                 Some(Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT) => Ok(false),
                 _ => Err(error),
             },
@@ -34,21 +34,21 @@ impl Look for System {
     }
 }
 
-/// Every address that some `smtp-source-host` names, but for those that only proxies are connected
-/// to from: any node uses a proxy.
+/// All addresses named by `smtp-source-host`, except those that are only used to connect to a
+/// proxy: any node can use a proxy.
 pub(super) fn configured(config: &Config) -> BTreeSet<IpAddr> {
     let of_vmtas = config.vmtas.values().flat_map(|vmta| &vmta.source_hosts);
     let all = of_vmtas.chain(&config.server.source_hosts);
     all.filter(|host| host.way.is_none()).map(|host| host.address).collect()
 }
 
-/// The configured source addresses that exist on this node. Blocks for a moment.
+/// The configured source addresses that exist on this node. May block briefly.
 #[must_use]
 pub fn present(config: &Config) -> BTreeSet<IpAddr> {
     scan(&System, config, &BTreeSet::new())
 }
 
-/// As [`present`]. About an address of which nothing can be found out, `before` holds.
+/// Like [`present`]. If the check of an address fails, its state is taken from `before`.
 pub(super) fn scan(
     look: &dyn Look,
     config: &Config,
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loopback_exists_and_addresses_for_documentation_do_not() {
+    fn loopback_addresses_exist_and_documentation_addresses_do_not() {
         let text = "host-name mta.example\nsmtp-source-host 127.0.0.9 a.example\n\
             <virtual-mta v>\n smtp-source-host 192.0.2.1 b.example\n\
             smtp-source-host 127.0.0.8 c.example\n</virtual-mta>\n";
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_found_out_stays_as_it_was() {
+    fn failed_check_keeps_the_previous_state() {
         struct Broken;
         impl Look for Broken {
             fn has(&self, _: IpAddr) -> io::Result<bool> {

@@ -1,4 +1,5 @@
-//! The owner's end of a tunnel: a connection to the server, and the bytes between it and the call.
+//! The tunnel relay on the address owner: copies bytes between the TCP connection to the server and
+//! the leader's gRPC call.
 
 use std::io;
 use std::sync::Arc;
@@ -21,47 +22,49 @@ use super::admission::Pass;
 use super::flow_control::{Allowance, Intake};
 use super::wire::frame;
 
-/// Bytes read from the server at once.
+/// Maximum number of bytes read from the server at once.
 const READ_BYTES: usize = 16 << 10;
-/// Frames of the leader that wait for the server; the window bounds their bytes.
+/// Maximum number of frames from the leader that are queued for the server. The flow control window
+/// limits their total size.
 const FRAMES: usize = 1024;
-/// A tunnel on which nothing moves for this long is forgotten. Sessions have shorter limits.
+/// A tunnel that is idle for this long is closed. SMTP sessions have shorter timeouts.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1800);
 
-/// The way back to the leader.
+/// The channel for frames to the leader.
 pub(super) type Outgoing = mpsc::Sender<Result<proto::Frame, Status>>;
 
 /// How a tunnel ended.
 #[derive(Debug)]
 pub(super) enum Over {
-    /// Both sides have ended in order.
+    /// Both sides closed cleanly.
     Finished,
-    /// The leader is gone, in order after its end or not.
+    /// The leader ended the call, with or without first sending its `End` frame.
     LeaderGone,
-    /// The server's connection broke.
+    /// The connection to the server broke.
     Server(io::Error),
-    /// The leader does not keep to the rules.
+    /// The leader violated the tunnel protocol.
     Rules(&'static str),
-    /// Nothing moved.
+    /// The idle timeout expired.
     Idle,
-    /// This node stops.
+    /// This node is stopping.
     Stopping,
 }
 
-/// Bytes passed on.
+/// Counters of relayed bytes.
 #[derive(Debug, Default)]
 pub(super) struct Bytecount {
     pub(super) to_server: AtomicU64,
     pub(super) from_server: AtomicU64,
 }
 
-/// What the parts of a relay share.
+/// State shared by the concurrent parts of a relay.
 struct Shared {
     intake: Mutex<Intake>,
     allowance: Mutex<Allowance>,
     granted: Notify,
     moved_at: Mutex<Instant>,
-    /// Writing has failed. The system tells a reset once, and then it looks like an orderly end.
+    /// Whether a write has failed. The operating system reports a reset only once; after that it
+    /// looks like a clean close.
     is_broken: AtomicBool,
     count: Arc<Bytecount>,
 }
@@ -73,8 +76,8 @@ impl Shared {
     }
 }
 
-/// Passes bytes on until one side is gone. After anything but an orderly end the connection is
-/// reset, so that the server does not take a part for the whole.
+/// Relays bytes until one side is gone. Unless the tunnel closed cleanly, the connection is reset,
+/// so that the server does not mistake partial data for complete.
 pub(super) async fn relay(
     mut stream: TcpStream,
     mut incoming: Streaming<proto::Frame>,
@@ -93,7 +96,7 @@ pub(super) async fn relay(
     let (kept, waiting) = mpsc::channel(FRAMES);
     let (read, write) = stream.split();
     let both = async {
-        // A connection that cannot be written to is still read; one that cannot be read is over.
+        // After a write error, reading continues. A read error ends the tunnel.
         let writing = async {
             let wrote = to_server(&shared, write, waiting, outgoing).await;
             shared.is_broken.store(wrote.is_err(), Ordering::Relaxed);
@@ -114,7 +117,8 @@ pub(super) async fn relay(
         Over::Finished => {}
         Over::LeaderGone if has_ended => {}
         Over::LeaderGone | Over::Server(_) | Over::Rules(_) | Over::Idle | Over::Stopping => {
-            // What the system still keeps must not reach the server after the leader is gone.
+            // Reset the connection: data still in the kernel's buffer must not reach the server
+            // after the leader is gone.
             let _gone = stream.set_zero_linger();
         }
     }
@@ -126,7 +130,8 @@ pub(super) async fn relay(
     over
 }
 
-/// Takes the leader's frames, always at once, so that the other calls of the connection go on.
+/// Reads the leader's frames without ever blocking on the server, so that other calls on the same
+/// HTTP/2 connection are not stalled.
 async fn from_leader(
     shared: &Shared,
     incoming: &mut Streaming<proto::Frame>,
@@ -141,17 +146,18 @@ async fn from_leader(
         match frame {
             Some(Kind::Data(bytes)) => {
                 if shared.intake.lock().take(bytes.len()).is_err() {
-                    return Over::Rules("more bytes than there was room for");
+                    return Over::Rules("the leader exceeded the flow control window");
                 }
-                let Some(kept) = &kept else { return Over::Rules("data after the end") };
-                // A connection that cannot be written to is read to its end; then all is over.
+                let Some(kept) = &kept else { return Over::Rules("the leader sent data after the end of the stream") };
+                // A closed channel is ignored: after a write error, the tunnel continues until the
+                // server's side has been read to its end.
                 if let Err(mpsc::error::TrySendError::Full(_)) = kept.try_send(bytes) {
-                    return Over::Rules("too many small frames");
+                    return Over::Rules("the leader sent too many small frames");
                 }
             }
             Some(Kind::Credit(count)) => {
                 if shared.allowance.lock().grant(count).is_err() {
-                    return Over::Rules("more room than there is");
+                    return Over::Rules("the leader granted more credit than the window size");
                 }
                 shared.granted.notify_one();
             }
@@ -166,15 +172,15 @@ async fn from_leader(
                 | Kind::Reset(_)
                 | Kind::Leave(_),
             ) => {
-                return Over::Rules("a frame out of place");
+                return Over::Rules("the leader sent an unexpected frame");
             }
-            // Of a later version.
+            // An unknown frame type from a later version.
             None => {}
         }
     }
 }
 
-/// Writes what is kept, and tells the leader that there is room again.
+/// Writes queued data to the server, and returns flow control credit to the leader.
 async fn to_server(
     shared: &Shared,
     mut write: WriteHalf<'_>,
@@ -186,14 +192,14 @@ async fn to_server(
         shared.moved(&shared.count.to_server, bytes.len());
         let credit = shared.intake.lock().passed(bytes.len());
         if let Some(credit) = credit {
-            // A leader that is gone is found out by reading its frames.
+            // If the leader is gone, `from_leader` detects that.
             let _gone = outgoing.send(Ok(frame(Kind::Credit(credit)))).await;
         }
     }
     write.shutdown().await
 }
 
-/// Reads what the server says, as far as the leader has room for it.
+/// Reads from the server as far as the leader's flow control window allows.
 async fn from_server(shared: &Shared, read: ReadHalf<'_>, outgoing: &Outgoing) -> io::Result<()> {
     loop {
         let most = shared.allowance.lock().most().min(READ_BYTES);
@@ -201,7 +207,7 @@ async fn from_server(shared: &Shared, read: ReadHalf<'_>, outgoing: &Outgoing) -
             shared.granted.notified().await;
             continue;
         }
-        // Memory only once there is something to read.
+        // Allocate the buffer only when there is something to read.
         read.readable().await?;
         let mut buffer = BytesMut::zeroed(most);
         let count = match read.try_read(&mut buffer) {
@@ -222,14 +228,14 @@ async fn from_server(shared: &Shared, read: ReadHalf<'_>, outgoing: &Outgoing) -
     }
 }
 
-/// Tells the leader once that this node is about to stop. Resolves when it is gone.
+/// Notifies the leader once when this node is about to stop. Resolves when the leader is gone.
 async fn ask_to_leave(pass: &Pass, outgoing: &Outgoing) {
     pass.draining().await;
     let _gone = outgoing.send(Ok(frame(Kind::Leave(proto::Leave {})))).await;
     outgoing.closed().await;
 }
 
-/// Resolves once nothing has moved for a long time.
+/// Resolves when the idle timeout expires.
 async fn idled(shared: &Shared) {
     loop {
         let until = *shared.moved_at.lock() + IDLE_TIMEOUT;

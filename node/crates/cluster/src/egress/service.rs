@@ -1,4 +1,5 @@
-//! The owner's side: who may have a tunnel from which address, and its life.
+//! The tunnel service on the address owner: validates tunnel requests and manages each tunnel's
+//! lifecycle.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use super::relay::{self, Outgoing, Over};
 use super::wire::{self, failed, frame};
 use super::{FIRST_FRAME_TIMEOUT, Shared, local_addresses};
 
-/// Frames that wait for the connection between the nodes.
+/// Number of frames buffered for the connection between the nodes.
 const FRAMES: usize = 4;
 
 /// Serves tunnels from the source addresses of this node.
@@ -53,10 +54,10 @@ impl egress_server::Egress for Service {
     }
 }
 
-/// Why a tunnel is refused.
+/// The reason code and text with which a tunnel is rejected.
 struct Refusal(Reason, String);
 
-/// One tunnel from its first frame to its end.
+/// Serves one tunnel from its first frame to its end.
 async fn serve(shared: Arc<Shared>, mut incoming: Streaming<proto::Frame>, outgoing: Outgoing) {
     let first = tokio::time::timeout(FIRST_FRAME_TIMEOUT, incoming.message()).await;
     let Ok(Ok(Some(proto::Frame { frame: Some(Kind::Start(start)) }))) = first else { return };
@@ -78,12 +79,12 @@ async fn serve(shared: Arc<Shared>, mut incoming: Streaming<proto::Frame>, outgo
     shared.figures.refused();
     let Refusal(reason, phrase) = refused;
     if reason != Reason::Server {
-        tracing::warn!("a tunnel for n{} is refused: {phrase}", start.node_id);
+        tracing::warn!("rejected a tunnel for n{}: {phrase}", start.node_id);
     }
     let _gone = outgoing.send(Ok(failed(reason, phrase))).await;
 }
 
-/// May the leader have what it asks for?
+/// Validates the leader's request and acquires a tunnel permit.
 fn admit(shared: &Shared, start: &proto::Start) -> Result<(NodeId, Route, Pass), Refusal> {
     let Some((leader, route)) = wire::asked(start) else {
         return Err(Refusal(Reason::Request, "the request makes no sense".to_owned()));
@@ -116,7 +117,7 @@ enum Opened {
     Refused(Refusal),
 }
 
-/// Connects and tells the leader.
+/// Connects to the server and reports success to the leader.
 async fn open(
     shared: &Shared,
     leader: NodeId,
@@ -127,7 +128,8 @@ async fn open(
     let Route { source, destination, timeout } = route;
     let connected = tokio::select! {
         connected = connect(destination, Some(source), timeout) => connected,
-        // A leader says nothing before it is answered.
+        // A leader sends nothing before it gets a response, so any event here means that it is
+        // gone.
         _ = incoming.message() => return Opened::LeaderGone,
     };
     let stream = match connected {
@@ -136,7 +138,7 @@ async fn open(
             return Opened::Refused(Refusal(Reason::Server, phrase));
         }
         Err(ConnectError::Source(phrase)) => {
-            tracing::warn!("{leader} wants to send from {source}: {phrase}");
+            tracing::warn!("cannot connect from {source} for {leader}: {phrase}");
             shared.bell.notify_one();
             return Opened::Refused(no_such_address(source));
         }
@@ -152,7 +154,7 @@ async fn open(
     }
 }
 
-/// A tunnel that is open.
+/// An open tunnel.
 struct Passing<'a> {
     shared: &'a Shared,
     leader: NodeId,
@@ -177,10 +179,10 @@ impl Passing<'_> {
                 tracing::debug!("tunnel for {leader} from {source} to {destination}: {over:?}");
             }
             Over::Rules(what) => {
-                tracing::error!("the tunnel of {leader} from {source} is cut: {what}");
+                tracing::error!("closing the tunnel of {leader} from {source}: {what}");
             }
             Over::Idle => {
-                tracing::warn!("the tunnel of {leader} from {source} to {destination} was idle");
+                tracing::warn!("closing the idle tunnel of {leader} from {source} to {destination}");
             }
         }
     }

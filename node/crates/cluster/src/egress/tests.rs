@@ -18,13 +18,14 @@ use crate::rpc::transport::{Dial, Io, Transport};
 
 const LEADER: NodeId = NodeId(1);
 const OWNER: NodeId = NodeId(3);
-/// The owner has this address, and the leader has not.
+/// A source address that the owner has and the leader does not.
 const SOURCE: [u8; 4] = [127, 0, 0, 3];
 const CONFIG: &str = "host-name mta.example\n<virtual-mta v>\n\
     smtp-source-host 127.0.0.2 two.example\n smtp-source-host 127.0.0.3 three.example\n\
     smtp-source-host 127.0.0.4 four.example\n</virtual-mta>\n";
 
-/// Loopback has every address; a test says which of them exist on a node.
+/// A fake address check. Every loopback address really exists, so the test specifies which ones a
+/// node has.
 struct Named(Mutex<HashSet<IpAddr>>);
 
 impl Look for Named {
@@ -33,7 +34,7 @@ impl Look for Named {
     }
 }
 
-/// What a node is told of the cluster.
+/// A fake meta group that supplies the cluster state.
 struct Told(NodeId, watch::Receiver<Arc<Cluster>>);
 
 impl Meta for Told {
@@ -58,7 +59,7 @@ impl Meta for Told {
     }
 }
 
-/// Connections between nodes in clear.
+/// Dials plaintext connections between nodes.
 struct Clear;
 
 impl Dial for Clear {
@@ -67,7 +68,7 @@ impl Dial for Clear {
     }
 }
 
-/// A node with threads of its own, so that it can die.
+/// A node with its own runtime, so that it can be killed.
 struct Node {
     tunnels: Arc<Tunnels>,
     look: Arc<Named>,
@@ -105,12 +106,12 @@ impl Node {
         Self { tunnels, look, address, runtime: Some(runtime) }
     }
 
-    /// Ends without a word.
+    /// Kills the node abruptly.
     fn die(&mut self) {
         self.runtime.take().unwrap().shutdown_background();
     }
 
-    /// Waits until the node has looked for its addresses.
+    /// Waits until the node has scanned for its addresses.
     async fn has_looked(&self) {
         let mut present = self.tunnels.present();
         present.wait_for(|present| !present.is_empty()).await.unwrap();
@@ -125,7 +126,7 @@ impl Drop for Node {
     }
 }
 
-/// A leader and an owner.
+/// A pair of nodes: a partition leader and the owner of a source address.
 struct Site {
     leader: Node,
     owner: Node,
@@ -171,7 +172,7 @@ impl Site {
         self.leader.tunnels.connect(OWNER, route).await
     }
 
-    /// A tunnel, and the server's end of its connection.
+    /// Opens a tunnel and returns it with the server's end of the connection.
     async fn pair(&self) -> (Tunnel, TcpStream) {
         let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (tunnel, accepted) =
@@ -180,9 +181,9 @@ impl Site {
     }
 }
 
-/// Fails a test that hangs.
+/// Applies a timeout, so that a hanging test fails.
 async fn soon<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(20), what).await.expect("it takes too long")
+    tokio::time::timeout(Duration::from_secs(20), what).await.expect("timed out")
 }
 
 fn is_cut(error: &io::Error) -> bool {
@@ -194,7 +195,7 @@ fn pattern(count: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn bytes_go_both_ways_from_the_address_of_the_owner() {
+async fn tunnel_carries_bytes_both_ways_from_the_owners_address() {
     let site = Site::start().await;
     let places = site.leader.tunnels.places(SOURCE.into());
     assert_eq!(places, Places { nodes: vec![OWNER], ..Places::default() });
@@ -205,7 +206,7 @@ async fn bytes_go_both_ways_from_the_address_of_the_owner() {
     let mut heard = [0; 11];
     soon(tunnel.stream.read_exact(&mut heard)).await.unwrap();
     assert_eq!(&heard, b"220 ready\r\n");
-    // Half a connection ends; the other one goes on.
+    // Half-close: one direction ends while the other continues.
     tunnel.stream.write_all(b"last words").await.unwrap();
     tunnel.stream.shutdown().await.unwrap();
     let mut words = String::new();
@@ -223,13 +224,13 @@ async fn bytes_go_both_ways_from_the_address_of_the_owner() {
 }
 
 #[tokio::test]
-async fn a_tunnel_begins_only_at_configured_addresses_that_exist() {
+async fn tunnel_requires_a_configured_address_that_exists() {
     let site = Site::start().await;
     let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = server.local_addr().unwrap();
     let refused = |error: NoTunnel| match error {
         NoTunnel::Node(phrase) => phrase,
-        NoTunnel::Server(phrase) => panic!("the server is not to blame: {phrase}"),
+        NoTunnel::Server(phrase) => panic!("expected a node error, got a server error: {phrase}"),
     };
     let absent = refused(site.connect_from([127, 0, 0, 4], address).await.err().unwrap());
     assert_eq!(absent, "the address 127.0.0.4 does not exist there");
@@ -244,26 +245,27 @@ async fn a_tunnel_begins_only_at_configured_addresses_that_exist() {
     );
     assert_eq!(unknown.await.err().unwrap(), NoTunnel::Node("n9 is not known".to_owned()));
     assert_eq!(site.owner.tunnels.figures().refused, 3);
-    assert!(site.leader.tunnels.lives(SOURCE.into()), "the owner itself is well");
+    assert!(site.leader.tunnels.lives(SOURCE.into()), "the owner is still considered up");
 }
 
-/// Writes until nothing more is taken for a while; gives how much was.
+/// Writes until the stream blocks, and returns the number of bytes written.
 async fn fill(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> usize {
     let mut written = 0;
     let pause = Duration::from_millis(300);
     while let Ok(count) = tokio::time::timeout(pause, stream.write(&bytes[written..])).await {
         written += count.unwrap();
-        assert!(written < bytes.len(), "nothing holds it back");
+        assert!(written < bytes.len(), "there is no backpressure");
     }
     written
 }
 
 #[tokio::test]
-async fn a_slow_server_holds_back_its_own_tunnel_and_no_other() {
+async fn slow_server_blocks_only_its_own_tunnel() {
     let site = Site::start().await;
     let body = pattern(5 << 20);
     let mut stalled = Vec::new();
-    // Together they keep more than the windows of the connection between the nodes.
+    // Together these tunnels buffer more than the HTTP/2 windows of the connection between the
+    // nodes.
     for _ in 0..12 {
         stalled.push(site.pair().await);
     }
@@ -288,11 +290,11 @@ async fn a_slow_server_holds_back_its_own_tunnel_and_no_other() {
     let receiving = server.read_to_end(&mut received);
     let ((), count) = soon(async { tokio::join!(sending, receiving) }).await;
     assert_eq!(count.unwrap(), body.len());
-    assert!(received == body, "the body is not what it was");
+    assert!(received == body, "the body was corrupted");
 }
 
 #[tokio::test]
-async fn a_leader_that_does_not_read_holds_the_server_back() {
+async fn leader_that_does_not_read_applies_backpressure_to_the_server() {
     let site = Site::start().await;
     let (mut tunnel, mut server) = site.pair().await;
     let told = pattern(32 << 20);
@@ -302,14 +304,14 @@ async fn a_leader_that_does_not_read_holds_the_server_back() {
     let telling = tokio::spawn(async move { server.write_all(&rest).await });
     let mut heard = Vec::new();
     soon(tunnel.stream.read_to_end(&mut heard)).await.unwrap();
-    assert!(heard == told, "the text is not what it was");
+    assert!(heard == told, "the data was corrupted");
     telling.await.unwrap().unwrap();
 }
 
 #[tokio::test]
-async fn a_reset_of_the_server_is_told_and_is_no_fault_of_the_way() {
+async fn server_reset_is_forwarded_and_is_not_a_tunnel_failure() {
     let site = Site::start().await;
-    // The owner hears of it by writing or by reading.
+    // The owner notices the reset either when writing or when reading.
     for has_heard in [false, true] {
         let (mut tunnel, mut server) = site.pair().await;
         tunnel.stream.write_all(b"QUIT\r\n").await.unwrap();
@@ -326,7 +328,7 @@ async fn a_reset_of_the_server_is_told_and_is_no_fault_of_the_way() {
 }
 
 #[tokio::test]
-async fn the_connection_is_reset_when_the_leader_dies_or_lets_go() {
+async fn connection_is_reset_when_the_leader_dies_or_drops_the_tunnel() {
     let mut site = Site::start().await;
     let (mut tunnel, mut server) = site.pair().await;
     tunnel.stream.write_all(b"DATA\r\n").await.unwrap();
@@ -342,7 +344,7 @@ async fn the_connection_is_reset_when_the_leader_dies_or_lets_go() {
 }
 
 #[tokio::test]
-async fn a_dead_owner_cuts_its_tunnels_and_is_used_again_when_it_is_back() {
+async fn owner_failure_breaks_its_tunnels_and_it_is_reused_after_a_restart() {
     let mut site = Site::start().await;
     let mut changes = site.leader.tunnels.changes();
     let (mut tunnel, server) = site.pair().await;
@@ -368,7 +370,7 @@ async fn a_dead_owner_cuts_its_tunnels_and_is_used_again_when_it_is_back() {
 }
 
 #[tokio::test]
-async fn an_address_that_moves_is_followed() {
+async fn address_that_moves_to_another_node_is_tracked() {
     let site = Site::start().await;
     let mut changes = site.leader.tunnels.changes();
     assert!(!site.leader.tunnels.lives([127, 0, 0, 4].into()));
@@ -383,12 +385,12 @@ async fn an_address_that_moves_is_followed() {
     soon(present.wait_for(|present| present.contains(&SOURCE.into()))).await.unwrap();
     assert!(site.leader.tunnels.places(SOURCE.into()).here);
     site.leader.look.0.lock().clear();
-    assert!(site.leader.tunnels.missing(SOURCE.into()), "others may have one");
+    assert!(site.leader.tunnels.missing(SOURCE.into()), "another node may have the address");
     soon(present.wait_for(|present| present.is_empty())).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_drained_owner_refuses_new_tunnels_and_asks_the_old_ones_to_leave() {
+async fn draining_owner_rejects_new_tunnels_and_asks_open_ones_to_close() {
     let site = Site::start().await;
     let (mut tunnel, _server) = site.pair().await;
     let draining = site.owner.tunnels.drain(Duration::from_millis(200));
@@ -397,13 +399,13 @@ async fn a_drained_owner_refuses_new_tunnels_and_asks_the_old_ones_to_leave() {
         while site.connect(([127, 0, 0, 1], 9).into()).await.err().unwrap()
             != NoTunnel::Node("it is about to stop".to_owned())
         {}
-        // The old one still works.
+        // The existing tunnel still works.
         tunnel.stream.write_all(b"QUIT\r\n").await.unwrap();
         let end = tunnel.stream.read(&mut [0; 9]).await;
         (*tunnel.leaving.borrow(), end.unwrap_err())
     };
     let ((), (was_asked, end)) = soon(async { tokio::join!(draining, trying) }).await;
-    assert!(was_asked, "to end by itself");
+    assert!(was_asked, "the tunnel was asked to close");
     assert!(is_cut(&end), "{end}");
 }
 
@@ -442,5 +444,5 @@ async fn tls_goes_through_a_tunnel() {
     let ((), count) =
         soon(async { tokio::join!(sending, server.read_to_end(&mut received)) }).await;
     assert_eq!(count.unwrap(), body.len());
-    assert!(received == body, "the body is not what it was");
+    assert!(received == body, "the body was corrupted");
 }

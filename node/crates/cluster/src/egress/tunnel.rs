@@ -1,4 +1,5 @@
-//! The leader's end of a tunnel: a byte stream over the frames of one call.
+//! The tunnel client on the partition leader: presents the frames of one gRPC call as a byte
+//! stream.
 
 use std::collections::VecDeque;
 use std::io;
@@ -26,14 +27,14 @@ use super::address_map::Whereabouts;
 use super::flow_control::{Allowance, Intake};
 use super::wire::{self, frame};
 
-/// A node that takes longer to answer a call is taken to be gone.
+/// A node that takes longer than this to accept a call is considered down.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The owner keeps to the time limit of the connection; its answer may take this much longer.
+/// The owner enforces the connect timeout. Its response may take this much longer.
 const MARGIN: Duration = Duration::from_secs(2);
-/// Frames that wait for the connection between the nodes.
+/// Number of frames buffered for the connection between the nodes.
 const FRAMES: usize = 4;
 
-/// The way to an owner.
+/// The connection to the node that owns a source address.
 pub(super) struct Owner {
     pub(super) node: NodeId,
     pub(super) channel: Channel,
@@ -41,7 +42,7 @@ pub(super) struct Owner {
     pub(super) through: Arc<Through>,
 }
 
-/// Counts tunnels of this node through others.
+/// Counters of this node's tunnels through other nodes.
 #[derive(Debug, Default)]
 pub(super) struct Through {
     pub(super) open: AtomicUsize,
@@ -80,20 +81,20 @@ impl Owner {
         Ok(Tunnel { local, stream: Box::new(end), leaving })
     }
 
-    /// The node itself is the trouble.
+    /// Marks the owner as down, for a failure of the node rather than of the server.
     fn gone(&self, why: &str) -> NoTunnel {
         self.whereabouts.went_down(self.node);
         NoTunnel::Node(why.to_owned())
     }
 }
 
-/// How the owner's side stands.
+/// The state of the owner's side of the tunnel.
 enum Far {
-    /// More may come.
+    /// More data may arrive.
     Open,
-    /// The server has ended its side in order.
+    /// The server has closed its side cleanly.
     Ended,
-    /// The server, or the way to it, is gone.
+    /// The connection to the server, or the tunnel itself, has broken.
     Broken(Broken),
 }
 
@@ -118,7 +119,7 @@ impl Drop for End {
     }
 }
 
-/// The byte stream.
+/// The leader's end of a tunnel, as a byte stream.
 struct End {
     incoming: Streaming<proto::Frame>,
     outgoing: PollSender<proto::Frame>,
@@ -126,12 +127,13 @@ struct End {
     far: Far,
     received: VecDeque<Bytes>,
     intake: Intake,
-    /// To be told to the owner.
+    /// Flow control credit that has not been sent to the owner yet.
     credit: u32,
     allowance: Allowance,
     has_ended: bool,
     leaving: watch::Sender<bool>,
-    /// Who waits for frames; one of the two may have been woken in the other's place.
+    /// Wakers of the reader and the writer. Both wait for frames on one stream, so either may be
+    /// woken in place of the other.
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
@@ -158,7 +160,7 @@ impl End {
         }
     }
 
-    /// Takes the next frame. Not to be called once the far side has ended its call.
+    /// Receives the next frame. Must not be called after the owner has ended the call.
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let next = ready!(Pin::new(&mut self.incoming).poll_next(cx));
         match next {
@@ -195,7 +197,7 @@ impl End {
                 self.leaving.send_replace(true);
                 Ok(())
             }
-            // Of a later version, or out of place.
+            // Ignore unexpected frames, and unknown ones from a later version.
             Some(Kind::Start(_) | Kind::Connected(_) | Kind::Failed(_)) | None => Ok(()),
         };
         if let Err(overrun) = kept {
@@ -203,7 +205,7 @@ impl End {
         }
     }
 
-    /// The call is over. After the server's end this is in order.
+    /// Handles the end of the call. That is normal if the server has already closed its side.
     fn lost(&mut self, status: &Status) {
         let way = |node, why| Far::Broken(Broken::Way(format!("the way by {node} broke: {why}")));
         match &self.far {
@@ -216,18 +218,18 @@ impl End {
         }
     }
 
-    /// Gives room back to the owner, as soon as the call takes it.
+    /// Sends pending flow control credit to the owner, if the call has capacity.
     fn poll_credit(&mut self, cx: &mut Context<'_>) {
         if self.credit > 0
             && let Poll::Ready(Ok(())) = self.outgoing.poll_reserve(cx)
         {
             let credit = std::mem::take(&mut self.credit);
-            // A call that is over is found out by reading.
+            // If the call has ended, the next read detects that.
             drop(self.outgoing.send_item(frame(Kind::Credit(credit))));
         }
     }
 
-    /// Gives bytes that have come; false when there are none.
+    /// Copies received bytes into `buffer`. Returns false if there are none.
     fn give(&mut self, buffer: &mut ReadBuf<'_>) -> bool {
         let Some(bytes) = self.received.front_mut() else { return false };
         let count = bytes.len().min(buffer.remaining());
@@ -240,7 +242,7 @@ impl End {
         true
     }
 
-    /// Room in the call for one frame.
+    /// Waits until the call has capacity for one frame.
     fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let room = ready!(self.outgoing.poll_reserve(cx));
         Poll::Ready(room.map_err(|_| match &self.far {
@@ -310,7 +312,7 @@ impl AsyncWrite for End {
         Poll::Ready(Ok(count))
     }
 
-    /// Frames go out by themselves.
+    /// Frames are sent without an explicit flush.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }

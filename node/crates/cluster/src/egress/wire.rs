@@ -1,4 +1,4 @@
-//! Frames to values and back.
+//! Conversions between tunnel frames and internal types.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use convoy_proto::egress as proto;
 use convoy_proto::egress::failed::Reason;
 use convoy_proto::egress::frame::Frame as Kind;
 
-/// A server may be given this long to accept a connection.
+/// Upper limit for the connect timeout of a tunnel.
 const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
 pub(super) fn frame(kind: Kind) -> proto::Frame {
@@ -32,7 +32,8 @@ pub(super) fn start(leader: NodeId, route: Route) -> proto::Start {
     }
 }
 
-/// Who asks, and for what; none when it makes no sense.
+/// Parses a start frame into the requesting node and its route. Returns `None` if the frame is
+/// invalid.
 pub(super) fn asked(start: &proto::Start) -> Option<(NodeId, Route)> {
     let source = address(&start.source)?;
     let destination = address(&start.destination)?;
@@ -45,12 +46,13 @@ pub(super) fn asked(start: &proto::Start) -> Option<(NodeId, Route)> {
     Some((NodeId(start.node_id), Route { source, destination, timeout }))
 }
 
-/// Does the owner open no tunnels any more?
+/// Whether the response says that the owner is stopping and opens no more tunnels.
 pub(super) fn is_stopping(answer: &Kind) -> bool {
     matches!(answer, Kind::Failed(failed) if failed.reason() == Reason::Stopping)
 }
 
-/// The owner's answer to `start`: the address of the connection, or why there is none.
+/// Parses the owner's response to `start`: the connection's local address, or the reason for
+/// failure.
 pub(super) fn answer(kind: Kind) -> Result<SocketAddr, NoTunnel> {
     let nonsense = || NoTunnel::Node("its answer makes no sense".to_owned());
     match kind {
@@ -91,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_survives_the_way() {
+    fn start_frame_round_trips() {
         for (source, destination) in [("10.0.0.7", "192.0.2.1:25"), ("::1", "[2001:db8::1]:587")] {
             let route = Route {
                 source: source.parse().unwrap(),
@@ -103,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_that_make_no_sense_are_seen() {
+    fn invalid_start_frames_are_rejected() {
         let route = Route {
             source: IpAddr::from([10, 0, 0, 7]),
             destination: SocketAddr::from(([192, 0, 2, 1], 25)),
@@ -123,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn only_failures_of_the_server_are_the_servers() {
+    fn only_server_failures_are_attributed_to_the_server() {
         let failure = |reason| {
             let Some(kind) = failed(reason, "x").frame else { panic!("no frame") };
             answer(kind).unwrap_err()

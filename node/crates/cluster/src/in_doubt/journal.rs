@@ -1,9 +1,11 @@
-//! What this node has open: between the final dot and the committed report.
+//! The in-doubt journal: this node's open transactions, which have sent the final dot but not yet
+//! committed a result.
 //!
-//! Kept in memory, and in a file that is written without being synced: it is there for a process
-//! that ends and not for a disk that forgets. It costs a short write for each transaction: what has
-//! ended is written with the next one that begins, or when nothing is open any more. So an end may be
-//! missing after a crash, but the result is on record then, and a mark for it changes nothing.
+//! The journal is kept in memory and in a file that is never synced, so it survives a process crash
+//! but not a loss of unsynced disk data. It costs one short write per transaction: end records are
+//! written together with the next begin record, or when no transaction is open. An end record may
+//! therefore be missing after a crash. In that case the result is already committed, and marking it
+//! has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
@@ -19,16 +21,17 @@ use tokio::sync::Notify;
 
 use super::record;
 
-/// The file is written anew when it is longer than this, and than twice what is open.
+/// The file is compacted when it exceeds both this size and twice the size of the open
+/// transactions.
 const COMPACT_BYTES: u64 = 1 << 20;
-/// Recipients that may be open; further ones are not kept.
+/// Maximum number of recipients in open transactions; further transactions are not tracked.
 const OPEN_MAX: usize = 1 << 18;
-/// Changes kept for other nodes; with more, they are told all that is open.
+/// Maximum number of unpublished changes. Beyond that, other nodes are sent the full state.
 const CHANGES_MAX: usize = 1 << 16;
-/// The name of one that is not kept.
+/// The ticket of a transaction that is not tracked.
 const NOT_KEPT: Ticket = Ticket(0);
 
-/// The journal.
+/// The journal of this node's open transactions.
 pub struct Journal {
     state: Mutex<State>,
     changed: Notify,
@@ -39,26 +42,28 @@ struct State {
     path: PathBuf,
     file: File,
     bytes: u64,
-    /// Ends that are not in the file yet.
+    /// End records that have not been written to the file yet.
     unwritten: Vec<u8>,
     next: u64,
     open: BTreeMap<u64, FinalDot>,
     recipients: usize,
-    /// Of those that are open: will never be reported, since this node lost its right to.
+    /// Open transactions whose result will never be committed, because this node lost the
+    /// leadership required for that.
     doubtful: BTreeSet<u64>,
     changes: Changes,
-    /// By partition, the term in which this node has marked what earlier leaders left open.
+    /// For each partition, the term in which this node marked the transactions that earlier leaders
+    /// left open.
     taken_over: BTreeMap<GroupId, u64>,
-    /// A failure is told once.
+    /// Whether the last write failed, so that a failure is logged only once.
     failed: bool,
 }
 
-/// What has changed since other nodes were told.
+/// The changes since the last update was published to other nodes.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Changes {
     pub(super) begun: BTreeSet<u64>,
     pub(super) ended: Vec<u64>,
-    /// There were too many.
+    /// Whether there were too many changes to track.
     pub(super) overflow: bool,
 }
 
@@ -69,7 +74,7 @@ impl Changes {
     }
 
     fn end(&mut self, ticket: u64) {
-        // One that nobody was told of need not be taken back.
+        // If the begin has not been published yet, the end need not be either.
         if !self.begun.remove(&ticket) {
             self.ended.push(ticket);
         }
@@ -84,20 +89,21 @@ impl Changes {
 }
 
 impl Journal {
-    /// Opens the journal at `path`. What a former run left open is doubtful. Blocks.
+    /// Opens the journal at `path`. Transactions that a previous run left open are in doubt. This
+    /// function blocks.
     ///
     /// # Errors
     ///
-    /// When the file cannot be read or made.
+    /// Fails if the file cannot be read or created.
     pub fn open(path: &Path) -> io::Result<Self> {
         Self::open_reporting(path, &DamageLog::default())
     }
 
-    /// Like [`Self::open`], and reports damaged records to `damage`.
+    /// Like [`Self::open`], but also reports damaged records to `damage`.
     ///
     /// # Errors
     ///
-    /// When the file cannot be read or made.
+    /// Fails if the file cannot be read or created.
     pub fn open_reporting(path: &Path, damage: &DamageLog) -> io::Result<Self> {
         let mut bytes = Vec::new();
         match File::open(path) {
@@ -130,30 +136,30 @@ impl Journal {
         Ok(Self { state: Mutex::new(state), changed: Notify::new(), doubted: Notify::new() })
     }
 
-    /// Transactions that will never be reported.
+    /// The transactions whose result will never be committed.
     pub(super) fn doubtful(&self) -> Vec<(Ticket, FinalDot)> {
         let state = self.state.lock();
         let dot = |ticket: &u64| Some((Ticket(*ticket), state.open.get(ticket)?.clone()));
         state.doubtful.iter().filter_map(dot).collect()
     }
 
-    /// What earlier leaders of `group` left open is marked.
+    /// Records that the transactions left open by earlier leaders of `group` have been marked.
     pub(super) fn took_over(&self, group: GroupId, term: u64) {
         self.state.lock().taken_over.insert(group, term);
     }
 
-    /// Waits until there may be new ones.
+    /// Waits until there may be new in-doubt transactions.
     pub(super) async fn doubted(&self) {
         self.doubted.notified().await;
     }
 
-    /// All that is open.
+    /// All open transactions.
     pub(super) fn whole(&self) -> Vec<(u64, FinalDot)> {
         let state = self.state.lock();
         state.open.iter().map(|(ticket, dot)| (*ticket, dot.clone())).collect()
     }
 
-    /// Takes what has changed since the last call, with the transactions that have begun.
+    /// Takes the changes since the last call, together with the transactions that have begun.
     pub(super) fn take_changes(&self) -> (Changes, Vec<(u64, FinalDot)>) {
         let mut state = self.state.lock();
         let changes = std::mem::take(&mut state.changes);
@@ -221,10 +227,10 @@ impl Doubts for Journal {
 
 impl Drop for State {
     fn drop(&mut self) {
-        // What is missing is on record anyway.
+        // A failure is harmless: the results of ended transactions are already committed.
         let _written = self.file.write_all(&self.unwritten);
         if self.open.is_empty() {
-            // Damage to records that no longer matter would be reported as a loss.
+            // Empty the file, or damage to obsolete records would be reported as a loss.
             let _emptied = self.file.set_len(0);
         }
     }
@@ -243,15 +249,15 @@ impl State {
                 self.failed = true;
                 let path = self.path.display();
                 tracing::warn!(
-                    "{path} cannot be written: {error}. After a crash, messages that are sent \
-                     twice will not be listed as unknown."
+                    "cannot write {path}: {error}; after a crash, messages that are sent twice \
+                     will not be listed as unknown"
                 );
             }
             Err(_) => {}
         }
     }
 
-    /// Drops what has ended.
+    /// Rewrites the file without the ended transactions if it has grown too large.
     fn compact(&mut self) -> io::Result<()> {
         let live = (self.recipients + self.open.len()) as u64 * record::RECORD as u64;
         if self.bytes > COMPACT_BYTES.max(2 * live) {
@@ -261,7 +267,7 @@ impl State {
     }
 }
 
-/// Writes a journal with nothing but what is open, and puts it in the place of the old one.
+/// Writes a new journal file with only the open transactions, and renames it over the old one.
 fn write_anew(path: &Path, open: &BTreeMap<u64, FinalDot>) -> io::Result<(File, u64)> {
     let mut bytes = Vec::new();
     for (ticket, dot) in open {
@@ -284,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_open_outlives_the_process() {
+    fn open_transactions_survive_a_process_crash() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("in-doubt");
         let journal = Journal::open(&path).unwrap();
@@ -295,20 +301,20 @@ mod tests {
         journal.end(done, true);
         let last = journal.begin(dot(2, 4, &[(0, 0)]));
         assert_eq!(journal.doubtful(), []);
-        // No drop runs when a process is killed: the file is as it is now.
+        // Simulate a kill, in which no destructor runs, by reopening the file as it is now.
         let again = Journal::open(&path).unwrap();
         let expected = [(open, dot(2, 3, &[(0, 4), (1, 0)])), (last, dot(2, 4, &[(0, 0)]))];
         assert_eq!(again.doubtful(), expected);
         again.end(last, true);
         let next = again.begin(dot(2, 3, &[(0, 0)]));
-        assert!(next > open, "names are not used twice");
+        assert!(next > open, "tickets are not reused");
         again.end(open, true);
         again.end(next, true);
         assert_eq!(Journal::open(&path).unwrap().doubtful(), []);
     }
 
     #[test]
-    fn a_lost_right_to_report_is_a_doubt_until_it_is_noted() {
+    fn uncommitted_result_is_in_doubt_until_it_is_marked() {
         let directory = tempfile::tempdir().unwrap();
         let journal = Journal::open(&directory.path().join("in-doubt")).unwrap();
         let ticket = journal.begin(dot(2, 1, &[(0, 0)]));
@@ -328,7 +334,7 @@ mod tests {
         journal.took_over(at.group, 8);
         assert!(!journal.awaits_mark(at, 8) && journal.awaits_mark(at, 9));
         let ticket = journal.begin(one);
-        assert!(!journal.awaits_mark(at, 8), "its own attempt is no reason to wait");
+        assert!(!journal.awaits_mark(at, 8), "an open transaction that is not in doubt causes no wait");
         journal.end(ticket, false);
         assert!(journal.awaits_mark(at, 8) && !journal.awaits_mark(other, 8));
         journal.end(ticket, true);
@@ -336,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_stays_short() {
+    fn compaction_keeps_the_file_small() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("in-doubt");
         let journal = Journal::open(&path).unwrap();
@@ -352,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_told_what_changed_and_not_what_came_and_went() {
+    fn transactions_that_begin_and_end_between_updates_are_not_published() {
         let directory = tempfile::tempdir().unwrap();
         let journal = Journal::open(&directory.path().join("in-doubt")).unwrap();
         let stays = journal.begin(dot(2, 1, &[(0, 0)]));
@@ -366,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_are_not_kept() {
+    fn transactions_beyond_the_limit_are_not_tracked() {
         let directory = tempfile::tempdir().unwrap();
         let journal = Journal::open(&directory.path().join("in-doubt")).unwrap();
         let many: Vec<(u16, u32)> = (0..=u16::MAX).map(|n| (n, 0)).collect();

@@ -1,4 +1,5 @@
-//! Notes attempts whose result is not known in the partitions that hold their recipients.
+//! The marker: records attempts with an unknown outcome in the partitions that hold their
+//! recipients.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,13 +11,13 @@ use convoy_state::model::FinalDot;
 
 use super::{Foreign, Journal};
 
-/// Between tries while a partition has no leader.
+/// Retry interval while a partition has no leader.
 const AGAIN: Duration = Duration::from_millis(250);
-/// Between looks at what this node leads. The first results of a new leader wait for its
-/// marks.
+/// How often to check which partitions this node leads. It is short because a new leader's first
+/// results wait for its marks.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Marks what this node itself will not report any more.
+/// The task that marks this node's own in-doubt transactions.
 pub(super) async fn own(journal: Arc<Journal>, mark: Arc<dyn MarkUnknown>, me: NodeId) {
     loop {
         if mark_own(&journal, mark.as_ref(), me).await {
@@ -27,7 +28,7 @@ pub(super) async fn own(journal: Arc<Journal>, mark: Arc<dyn MarkUnknown>, me: N
     }
 }
 
-/// Tries once; true when nothing is left.
+/// Tries once to mark this node's in-doubt transactions. Returns true if none are left.
 pub(super) async fn mark_own(journal: &Journal, mark: &dyn MarkUnknown, me: NodeId) -> bool {
     let mut groups: BTreeMap<GroupId, (Vec<Ticket>, Vec<FinalDot>)> = BTreeMap::new();
     for (ticket, dot) in journal.doubtful() {
@@ -53,13 +54,15 @@ pub(super) async fn mark_own(journal: &Journal, mark: &dyn MarkUnknown, me: Node
 fn told(count: u64, node: NodeId, group: GroupId) {
     if count > 0 {
         tracing::warn!(
-            "{count} recipient(s) in {group} may have been sent by {node}, which did not tell the \
-             result; they may get the message twice: mtactl list --unknown, mtactl audit"
+            "{count} recipient(s) in {group} may have been sent by {node}, which did not record \
+             the result; they may get the message twice: see mtactl list --unknown and mtactl \
+             audit"
         );
     }
 }
 
-/// Marks what earlier leaders had open when this node begins to lead their partitions.
+/// The task that marks the transactions left open by earlier leaders when this node takes over
+/// their partitions.
 pub(super) async fn taken_over(
     journal: Arc<Journal>,
     foreign: Arc<Foreign>,
@@ -82,7 +85,8 @@ pub(super) async fn taken_over(
     }
 }
 
-/// True when it is done, or somebody else leads by now.
+/// Marks the transactions that other nodes left open in `group`. Returns true if that is done, or
+/// if another node has become leader in the meantime.
 async fn mark_left(foreign: &Foreign, mark: &dyn MarkUnknown, group: GroupId, term: u64) -> bool {
     let mut all = true;
     for (node, dots) in foreign.left_behind(group, term) {

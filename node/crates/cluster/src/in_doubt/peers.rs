@@ -1,4 +1,4 @@
-//! What the other nodes have open, as they told it.
+//! Peer state: the open transactions that the other nodes have published.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -8,12 +8,12 @@ use convoy_proto::indoubt as proto;
 use convoy_state::model::FinalDot;
 use parking_lot::Mutex;
 
-/// Recipients kept of one node; further ones are dropped.
+/// Maximum number of recipients tracked per node; further ones are dropped.
 const OPEN_MAX: usize = 1 << 18;
-/// Nodes that are listened to.
+/// Maximum number of nodes that are tracked.
 const NODES_MAX: usize = 256;
 
-/// What others told.
+/// The open transactions of all other nodes.
 #[derive(Debug, Default)]
 pub struct Foreign(Mutex<HashMap<NodeId, Told>>);
 
@@ -26,7 +26,8 @@ struct Told {
 }
 
 impl Foreign {
-    /// Takes a message; true when something before it was missed and the next has to be whole.
+    /// Applies an update from `node`. Returns true if an earlier update was missed, so that the
+    /// node must send its full state.
     pub(super) fn take(&self, node: NodeId, request: proto::TellRequest) -> bool {
         let mut all = self.0.lock();
         if !all.contains_key(&node) && all.len() >= NODES_MAX {
@@ -38,7 +39,8 @@ impl Foreign {
             return true;
         }
         if request.whole {
-            // What an earlier run left open, the sender has in its own journal.
+            // Transactions left open by an earlier run can be dropped: the sender has them in its
+            // own journal.
             *told = Told::default();
         }
         (told.run, told.number) = (request.run, request.number);
@@ -51,7 +53,8 @@ impl Foreign {
         false
     }
 
-    /// What others began in `group` in terms before `term`: they do not report it any more.
+    /// The transactions that other nodes began in `group` before `term`. Those nodes can no longer
+    /// commit their results.
     pub(super) fn left_behind(&self, group: GroupId, term: u64) -> Vec<(NodeId, Vec<FinalDot>)> {
         let left = |dot: &&FinalDot| dot.locator.group == group && dot.term < term;
         let all = self.0.lock();
@@ -62,7 +65,7 @@ impl Foreign {
         all.iter().filter_map(of).collect()
     }
 
-    /// These are noted.
+    /// Forgets a node's transactions in `group` from before `term`, once they have been marked.
     pub(super) fn settled(&self, node: NodeId, group: GroupId, term: u64) {
         if let Some(told) = self.0.lock().get_mut(&node) {
             told.open.retain(|_, dot| dot.locator.group != group || dot.term >= term);
@@ -105,7 +108,7 @@ fn read(attempt: proto::Attempt) -> Option<FinalDot> {
     })
 }
 
-/// As it is told.
+/// Converts an open transaction to its wire form.
 pub(super) fn attempt(ticket: u64, dot: &FinalDot) -> proto::Attempt {
     let recipient = |(number, attempts): &(u16, u32)| proto::Recipient {
         number: (*number).into(),
@@ -140,23 +143,23 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_taken_in_order_and_a_gap_asks_for_the_whole() {
+    fn updates_apply_in_order_and_a_gap_requests_the_full_state() {
         let foreign = Foreign::default();
-        assert!(foreign.take(NodeId(5), tell(4, false, &[1], &[])), "the beginning is not known");
+        assert!(foreign.take(NodeId(5), tell(4, false, &[1], &[])), "the first update must be a full state");
         assert!(!foreign.take(NodeId(5), tell(5, true, &[1, 2], &[])));
         assert!(!foreign.take(NodeId(5), tell(6, false, &[3], &[1])));
         assert_eq!(open(&foreign), [2, 3]);
-        assert!(foreign.take(NodeId(5), tell(8, false, &[4], &[2])), "7 was missed");
+        assert!(foreign.take(NodeId(5), tell(8, false, &[4], &[2])), "update 7 was missed");
         assert_eq!(open(&foreign), [2, 3]);
         assert!(!foreign.take(NodeId(5), tell(9, true, &[4], &[])));
         assert_eq!(open(&foreign), [4]);
     }
 
     #[test]
-    fn only_earlier_terms_are_left_behind_and_only_once() {
+    fn only_transactions_of_earlier_terms_are_orphaned_and_only_until_marked() {
         let foreign = Foreign::default();
         foreign.take(NodeId(5), tell(1, true, &[1], &[]));
-        assert!(foreign.left_behind(GROUP, 7).is_empty(), "its sender may still report");
+        assert!(foreign.left_behind(GROUP, 7).is_empty(), "the sender may still commit the result");
         assert!(foreign.left_behind(GroupId(3), 9).is_empty());
         assert_eq!(foreign.left_behind(GROUP, 8), [(NodeId(5), vec![dot(2, 1, &[(0, 1)])])]);
         foreign.settled(NodeId(5), GROUP, 8);

@@ -1,5 +1,5 @@
-//! Tells the other nodes what this node has open: what has changed, soon and under load a few times a
-//! second, and all of it to a node that missed something.
+//! The publisher: sends this node's open transactions to the other nodes. Changes are sent promptly
+//! as deltas, at a limited rate under load. A node that missed an update is sent the full state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,16 +18,17 @@ use super::Journal;
 use super::journal::Changes;
 use super::peers::attempt;
 
-/// Changes gather for so long.
+/// How long changes accumulate before they are sent.
 const GATHER: Duration = Duration::from_millis(5);
-/// Between two times that others are told: what begins and ends within it need not be told.
+/// Minimum interval between updates. A transaction that begins and ends within it need not be
+/// published.
 const APART: Duration = Duration::from_millis(50);
-/// A node that does not answer within this time has missed what it was told.
+/// Response timeout. A node that exceeds it is assumed to have missed the update.
 const ANSWER: Duration = Duration::from_millis(500);
-/// Between tries to tell a node that does not answer.
+/// Retry interval for a node that does not respond.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// What a node knows.
+/// The publishing state of one peer.
 #[derive(Clone, Copy, Debug, Default)]
 struct Listener {
     number: u64,
@@ -36,16 +37,16 @@ struct Listener {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
-    /// It has missed something.
+    /// The peer has missed an update.
     #[default]
     Behind,
-    /// It knows all but the latest changes.
+    /// The peer has received all updates so far.
     Current,
-    /// It has not answered yet; and has missed changes meanwhile, or not.
+    /// An update is in flight. `missed` is whether further changes occurred in the meantime.
     Asked { missed: bool },
 }
 
-/// Tells until the task is aborted.
+/// Publishes updates until the task is aborted.
 pub(super) async fn run(journal: Arc<Journal>, meta: Arc<dyn Meta>, peers: Arc<dyn Peers>) {
     let cluster = meta.cluster();
     let (me, run) = (meta.me(), rand::random());
@@ -87,7 +88,8 @@ impl Listener {
         matches!(self.state, State::Behind)
     }
 
-    /// Whether it is to be told now, and then whether all or what has changed.
+    /// Decides what to send now: nothing (`None`), the full state (`Some(true)`) or a delta
+    /// (`Some(false)`).
     const fn next(&mut self, is_change: bool, overflow: bool) -> Option<bool> {
         let whole = match self.state {
             State::Asked { missed } => {
@@ -109,7 +111,8 @@ impl Listener {
     }
 }
 
-/// What concerns groups of which the node has a replica.
+/// Builds the update for a node. New transactions are limited to the groups of which it has a
+/// replica.
 fn message(
     cluster: &Cluster,
     node: NodeId,
@@ -130,7 +133,7 @@ fn message(
     }
 }
 
-/// True when the node has all that it was told.
+/// Sends an update. The returned flag is true if the node applied it and has missed nothing.
 async fn tell(peers: Arc<dyn Peers>, node: NodeId, message: proto::TellRequest) -> (NodeId, bool) {
     let Ok(channel) = peers.channel(node) else { return (node, false) };
     let mut client = InDoubtClient::new(channel);
@@ -146,12 +149,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listener_that_missed_something_is_told_all() {
+    fn peer_that_missed_an_update_gets_the_full_state() {
         let mut listener = Listener::default();
-        assert_eq!(listener.next(false, false), Some(true), "at first it knows nothing");
-        assert_eq!(listener.next(true, false), None, "it has not answered yet");
+        assert_eq!(listener.next(false, false), Some(true), "the first update is a full state");
+        assert_eq!(listener.next(true, false), None, "the previous update is still in flight");
         listener.answered(true);
-        assert_eq!(listener.next(false, false), Some(true), "what changed meanwhile was missed");
+        assert_eq!(listener.next(false, false), Some(true), "the peer missed the changes made in the meantime");
         listener.answered(true);
         assert_eq!(listener.next(false, false), None);
         assert_eq!(listener.next(true, false), Some(false));
@@ -159,6 +162,6 @@ mod tests {
         assert!(listener.is_behind());
         assert_eq!((listener.next(true, false), listener.number), (Some(true), 4));
         listener.answered(true);
-        assert_eq!(listener.next(true, true), Some(true), "too much has changed");
+        assert_eq!(listener.next(true, true), Some(true), "too many changes for a delta");
     }
 }

@@ -1,10 +1,11 @@
-//! Records of the journal: 48 bytes each, so that a torn end is told by its length or checksum.
+//! Record format of the in-doubt journal. Every record is 48 bytes, so a torn write is detected by
+//! length or checksum.
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator};
 use convoy_state::model::FinalDot;
 
-/// Bytes of a record.
+/// Size of a record in bytes.
 pub(super) const RECORD: usize = 48;
 
 const BEGIN: u8 = 1;
@@ -13,12 +14,12 @@ const END: u8 = 3;
 
 struct Fields {
     kind: u8,
-    /// Slot of the message, or number of the recipient.
+    /// The message's slot in a `BEGIN` record, or the recipient's number in a `RECIPIENT` record.
     short: u16,
     ticket: u64,
-    /// Group, or attempts.
+    /// The group in a `BEGIN` record, or the attempt count in a `RECIPIENT` record.
     number: u32,
-    /// Recipients that follow.
+    /// Number of `RECIPIENT` records that follow.
     count: u32,
     longs: [u64; 3],
 }
@@ -38,7 +39,7 @@ fn put(out: &mut Vec<u8>, fields: &Fields) {
     out.extend_from_slice(&record);
 }
 
-/// A transaction begins to be in doubt.
+/// Appends the records that open a transaction.
 pub(super) fn begin(out: &mut Vec<u8>, ticket: u64, dot: &FinalDot) {
     put(
         out,
@@ -58,17 +59,18 @@ pub(super) fn begin(out: &mut Vec<u8>, ticket: u64, dot: &FinalDot) {
     }
 }
 
-/// Its result is known.
+/// Appends the record that ends a transaction whose result is known.
 pub(super) fn end(out: &mut Vec<u8>, ticket: u64) {
     put(out, &Fields { kind: END, short: 0, ticket, number: 0, count: 0, longs: [0; 3] });
 }
 
-/// How many whole records are damaged. A last one that is cut off was being written in a crash.
+/// Counts the damaged records. A truncated last record does not count: it was being written during
+/// a crash.
 pub(super) fn count_damaged(bytes: &[u8]) -> usize {
     bytes.chunks_exact(RECORD).filter(|record| read(record).is_none()).count()
 }
 
-/// What is begun and not ended. Skips records that are damaged or cut off.
+/// Reads the transactions that have begun but not ended. Skips damaged and truncated records.
 pub(super) fn read_open(bytes: &[u8]) -> std::collections::BTreeMap<u64, FinalDot> {
     let mut open = std::collections::BTreeMap::<u64, FinalDot>::new();
     for record in bytes.chunks_exact(RECORD) {
@@ -124,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_begun_and_not_ended_is_read_back_whatever_the_end_looks_like() {
+    fn open_transactions_are_read_back_despite_truncation_or_damage() {
         let (one, two) = (dot(2, 10, &[(0, 1), (5, 0)]), dot(3, 11, &[(1, 2)]));
         let mut bytes = Vec::new();
         begin(&mut bytes, 1, &one);
@@ -133,7 +135,7 @@ mod tests {
         end(&mut bytes, 1);
         let open: Vec<_> = read_open(&bytes).into_iter().collect();
         assert_eq!(open, [(2, two)]);
-        // Cut off anywhere, nothing is made up.
+        // Truncation at any point must not invent transactions or recipients.
         for length in 0..bytes.len() {
             for (ticket, dot) in read_open(&bytes[..length]) {
                 let (of, least) = if ticket == 1 { (&one, RECORD * 2) } else { (&one, first) };
@@ -142,6 +144,6 @@ mod tests {
         }
         bytes[first + 9] ^= 1;
         let open: Vec<_> = read_open(&bytes).into_iter().collect();
-        assert_eq!((open, count_damaged(&bytes)), (vec![], 1), "only the damaged one is lost");
+        assert_eq!((open, count_damaged(&bytes)), (vec![], 1), "only the damaged record is lost");
     }
 }

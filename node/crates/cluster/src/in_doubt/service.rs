@@ -1,4 +1,4 @@
-//! Hears what other nodes have open.
+//! The gRPC service that receives the open transactions of other nodes.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use super::Foreign;
 pub struct InDoubtService(Arc<Foreign>);
 
 impl InDoubtService {
-    /// Puts what it hears into `foreign`.
+    /// Creates a service that stores the updates it receives in `peer_state`.
     #[must_use]
     pub const fn new(foreign: Arc<Foreign>) -> Self {
         Self(foreign)
     }
 
-    /// The same, ready to be served.
+    /// Creates the service and wraps it in a gRPC server.
     #[must_use]
     pub fn server(foreign: Arc<Foreign>) -> InDoubtServer<Self> {
         InDoubtServer::new(Self::new(foreign))
@@ -33,7 +33,7 @@ impl InDoubt for InDoubtService {
         request: Request<proto::TellRequest>,
     ) -> Result<Response<proto::TellReply>, Status> {
         let Some(Peer::Node(node)) = request.extensions().get::<Peer>().cloned() else {
-            return Err(Status::permission_denied("this is for nodes only"));
+            return Err(Status::permission_denied("only cluster nodes may make this call"));
         };
         let again = self.0.take(node, request.into_inner());
         Ok(Response::new(proto::TellReply { again }))

@@ -1,4 +1,5 @@
-//! Three nodes, of which the one that sends dies between final dot and report.
+//! Test with three nodes, in which the sending node fails between the final dot and committing the
+//! result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use tonic::transport::{Channel, Endpoint, Server};
 use super::{Foreign, InDoubtService, Journal, Surroundings, marker, start};
 use crate::testing::World;
 
-/// Connections to the listeners of this test.
+/// Direct connections to the listeners of this test.
 struct Direct(BTreeMap<NodeId, Channel>);
 
 impl Peers for Direct {
@@ -35,7 +36,7 @@ impl Peers for Direct {
     fn renew(&self, _: NodeId) {}
 }
 
-/// Hears what `sender` tells.
+/// Starts a service that receives the updates of `sender`.
 async fn listen(foreign: &Arc<Foreign>, sender: NodeId) -> Channel {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -55,7 +56,7 @@ fn around(world: &World, node: NodeId, peers: Arc<dyn Peers>) -> Surroundings {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leader_marks_what_the_old_one_had_at_its_final_dot() {
+async fn new_leader_marks_the_in_doubt_deliveries_of_the_old_one() {
     let mut world = World::of(3, 1).await;
     let group = GroupId::partition(0);
     let old = world.leader(group).unwrap();
@@ -71,7 +72,7 @@ async fn a_new_leader_marks_what_the_old_one_had_at_its_final_dot() {
     for node in world.ids().into_iter().filter(|node| *node != old) {
         let foreign = Arc::new(Foreign::default());
         channels.insert(node, listen(&foreign, old).await);
-        // It tells nobody: only the old leader sends.
+        // These nodes need no peers, because only the old leader delivers.
         let nobody: Arc<dyn Peers> = Arc::new(Direct(BTreeMap::new()));
         let idle = Arc::new(Journal::open(&directory.path().join(node.to_string())).unwrap());
         tasks.extend(start(&idle, &foreign, around(&world, node, nobody)));
@@ -88,10 +89,10 @@ async fn a_new_leader_marks_what_the_old_one_had_at_its_final_dot() {
         let left = foreign.left_behind(group, u64::MAX);
         left.iter().flat_map(|(_, dots)| dots).count()
     };
-    world.until("the others have heard of both", || foreigns.iter().all(|f| heard(f) == 2)).await;
+    world.until("the other nodes know both transactions", || foreigns.iter().all(|f| heard(f) == 2)).await;
     journal.end(done, true);
     world
-        .until("the others have heard of the end", || foreigns.iter().all(|f| heard(f) == 1))
+        .until("the other nodes know that one transaction has ended", || foreigns.iter().all(|f| heard(f) == 1))
         .await;
 
     for task in sending {
@@ -109,9 +110,9 @@ async fn a_new_leader_marks_what_the_old_one_had_at_its_final_dot() {
     let unknown = unknown.unwrap();
     assert_eq!((unknown.node, unknown.term, unknown.at), (old, term, Timestamp(77)));
     assert_eq!(world.queue(new).load(at).await.unwrap().waiting[1].unknown, None);
-    assert!(foreigns.iter().any(|foreign| heard(foreign) == 0), "it is noted once");
+    assert!(foreigns.iter().any(|foreign| heard(foreign) == 0), "the transaction is forgotten once it is marked");
 
-    // The old leader comes back, and finds the same in its own journal.
+    // The old leader restarts and finds the same transaction in its own journal.
     world.start(old).await;
     let journal = Journal::open(&path).unwrap();
     assert_eq!(journal.doubtful().len(), 1);

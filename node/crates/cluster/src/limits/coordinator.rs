@@ -1,7 +1,8 @@
-//! Divides the limits of one partition among the nodes, while this node leads the partition.
+//! The lease coordinator: divides the limits of one partition among the nodes while this node leads
+//! that partition.
 //!
-//! A pure state machine: it takes asks with the time at which they came, and answers them. Nothing
-//! is kept: a new leader begins anew and learns from what nodes tell it.
+//! It is a pure state machine that takes requests with their arrival time and returns responses.
+//! Nothing is persisted: a new leader starts empty and learns the state from the nodes' requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +14,13 @@ use super::entry::Entry;
 use super::protocol::{Answer, Ask, GATHERING, LEASE_COUNTED, RIGHT_COUNTED};
 use super::safe_share;
 
-/// Limits that are leased out at the same time. Others stay at their safe shares.
+/// Maximum number of limits that are leased at a time. Further limits stay at their safe shares.
 const ENTRIES_MAX: usize = 16_384;
-/// Answers whose time is remembered: the one that a node has heard is one of the last.
+/// Number of response times remembered per node. A node always acknowledges one of the most recent
+/// responses.
 const ANSWERS_MAX: usize = 32;
 
-/// What is known of a node that has asked.
+/// What the coordinator knows about a node that has sent a request.
 #[derive(Clone, Debug)]
 pub(super) struct Contact {
     incarnation: u64,
@@ -26,9 +28,9 @@ pub(super) struct Contact {
     last: Instant,
     members: Vec<NodeId>,
     right: Option<Vec<NodeId>>,
-    /// Numbers of asks, and when they were answered.
+    /// The number of each unacknowledged request, and when it was answered.
     answered: Vec<(u64, Instant)>,
-    /// When the last answer was given that the node is known to have.
+    /// When the latest response that the node has acknowledged was sent.
     heard_at: Option<Instant>,
 }
 
@@ -38,16 +40,16 @@ pub struct Coordinator {
     epoch: u64,
     started: Instant,
     members: Vec<NodeId>,
-    /// When `members` came to be the members.
+    /// When the membership last changed.
     since: Instant,
-    /// Members of before, and until when somebody may go by them.
+    /// Earlier memberships, each with the time until which a node may still be using it.
     former: Vec<(Vec<NodeId>, Instant)>,
     contacts: BTreeMap<NodeId, Contact>,
     entries: BTreeMap<Key, Entry>,
     serial: u64,
 }
 
-/// All that the division of one limit depends on besides the limit.
+/// The context, apart from the limit itself, that determines how a limit is divided.
 pub(super) struct Room<'a> {
     pub(super) epoch: u64,
     pub(super) now: Instant,
@@ -57,28 +59,28 @@ pub(super) struct Room<'a> {
     pub(super) members: &'a [NodeId],
     former: &'a [(Vec<NodeId>, Instant)],
     pub(super) contacts: &'a BTreeMap<NodeId, Contact>,
-    /// Everybody who may be using something.
+    /// All nodes that may be using part of a limit.
     pub(super) nodes: BTreeSet<NodeId>,
 }
 
 impl Room<'_> {
-    /// Has it asked lately?
+    /// Whether the node has sent a request recently.
     pub(super) fn is_live(&self, node: NodeId) -> bool {
         self.contacts.get(&node).is_some_and(|contact| contact.last + LEASE_COUNTED > self.now)
     }
 
-    /// When the last answer was given that the node is known to have.
+    /// When the latest response that the node has acknowledged was sent.
     pub(super) fn heard(&self, node: NodeId) -> Option<Instant> {
         self.contacts.get(&node)?.heard_at
     }
 
-    /// Had it the right to safe shares when it asked?
+    /// Whether the node was entitled to safe shares at its last request.
     pub(super) fn may_use_safe_share(&self, node: NodeId) -> bool {
         self.contacts.get(&node).is_none_or(|contact| contact.right.is_some())
     }
 
-    /// The most that a node may use of a limit of which it has no lease. `limit` is the hash of its
-    /// key.
+    /// The most that a node may use of a limit for which it has no lease. `limit` is the hash of
+    /// the limit's key.
     pub(super) fn safe(&self, bound: &Bound, limit: u64, node: NodeId) -> u64 {
         if let Some(contact) = self.contacts.get(&node) {
             let right = contact.right.as_ref().filter(|_| contact.last + RIGHT_COUNTED > self.now);
@@ -97,8 +99,8 @@ impl Room<'_> {
 }
 
 impl Coordinator {
-    /// Begins to coordinate. `epoch` is the term in which this node leads the group; `former` are
-    /// earlier sets of members with the times until which somebody may go by them.
+    /// Creates a coordinator. `epoch` is the term in which this node leads the group. `former`
+    /// lists earlier memberships, each with the time until which a node may still be using it.
     #[must_use]
     pub fn new(
         epoch: u64,
@@ -118,14 +120,14 @@ impl Coordinator {
         }
     }
 
-    /// The term that it is for.
+    /// The Raft term for which this coordinator was created.
     #[must_use]
     pub const fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// Answers an ask that came at `now`; `members` are those of the cluster as it is known here.
-    /// None when a later ask of the same node has come already.
+    /// Handles a lease request that arrived at `now`. `members` is the membership as known on this
+    /// node. Returns `None` if a later request from the same node has already arrived.
     pub fn ask(&mut self, ask: &Ask, members: &[NodeId], now: Instant) -> Option<Answer> {
         self.see(members, now);
         let is_new = self.meet(ask, now)?;
@@ -168,7 +170,7 @@ impl Coordinator {
         }
     }
 
-    /// Takes the members as they are now.
+    /// Updates the membership and drops expired state.
     fn see(&mut self, members: &[NodeId], now: Instant) {
         if self.members != members {
             let old = std::mem::replace(&mut self.members, members.to_vec());
@@ -183,7 +185,8 @@ impl Coordinator {
         });
     }
 
-    /// Takes note of who asks. True when it is the first time; None when the ask is out of date.
+    /// Records the requesting node. Returns whether this is its first request, or `None` if the
+    /// request is stale.
     fn meet(&mut self, ask: &Ask, now: Instant) -> Option<bool> {
         let known = self.contacts.get(&ask.node);
         let same = known.filter(|contact| contact.incarnation == ask.incarnation);
@@ -211,15 +214,16 @@ impl Coordinator {
         Some(is_new)
     }
 
-    /// Until every lease of an earlier coordinator has run out, or everybody has told of theirs.
+    /// Whether the learning phase is still running. It ends when all leases of earlier coordinators
+    /// have expired or all nodes have reported theirs.
     fn is_learning(&self, now: Instant) -> bool {
         let former = self.former.iter().flat_map(|(members, _)| members);
         let mut nodes = self.members.iter().chain(former);
         now < self.started + LEASE_COUNTED && !nodes.all(|node| self.contacts.contains_key(node))
     }
 
-    /// May the node divide limits among the members of today? Once nobody uses more of any limit
-    /// than that.
+    /// Whether the node may compute its safe shares from the current membership. That is allowed
+    /// once no node uses more than its share under that membership.
     fn is_settled(&self, ask: &Ask, learning: bool, now: Instant) -> bool {
         let former = self.former.iter().flat_map(|(members, _)| members);
         let known = |node: &NodeId| match self.contacts.get(node) {
@@ -234,7 +238,7 @@ impl Coordinator {
     }
 }
 
-/// Takes the items of an ask, each to its limit.
+/// Applies each item of a request to the entry of its limit.
 fn take_note(entries: &mut BTreeMap<Key, Entry>, ask: &Ask, is_new: bool, room: &Room<'_>) {
     for item in &ask.items {
         let key = &item.bound.key;

@@ -1,7 +1,8 @@
-//! Carries asks and answers between this node's holder and the coordinators of all partitions.
+//! The lease driver: carries requests and responses between this node's lessee and the coordinators
+//! of all partitions.
 //!
-//! Every second, and at once when a queue needs more than it may use, each node that leads
-//! partitions is asked for the limits that fall to them, in one call.
+//! Each node that leads partitions receives one call that covers all the limits it coordinates.
+//! Calls are made every second, and immediately when a queue needs more than it may use.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -26,38 +27,39 @@ use super::lessee::{Holder, Sight};
 use super::protocol::{Answer, Ask, RIGHT_COUNTED};
 use super::wire;
 
-/// How often coordinators are asked.
+/// The default interval between requests to the coordinators.
 const EVERY: Duration = Duration::from_secs(1);
-/// How often by a node that has leases: none runs out because one answer was lost.
+/// The request interval while this node holds leases, short enough that one lost response does not
+/// let a lease expire.
 const LEASED_EVERY: Duration = Duration::from_millis(500);
-/// How often while something is short here.
+/// The request interval while this node wants more of a limit than it has.
 const SHORT_EVERY: Duration = Duration::from_millis(250);
-/// Not more often than this.
+/// The minimum interval between requests.
 const LEAST: Duration = Duration::from_millis(50);
-/// Every ask renews all leases of a node. The more there are, the longer it waits, up to
-/// [`LEASED_EVERY`]: else who sends to tens of thousands of queues, where somebody always needs more,
-/// would do little else.
+/// Minimum request interval per lease held, up to a total of [`LEASED_INTERVAL`]. Every request
+/// renews all of a node's leases. Without this, a node that sends to tens of thousands of queues,
+/// one of which always needs more, would do little else.
 const PER_LEASE: Duration = Duration::from_micros(25);
-/// An answer that takes longer is not waited for.
+/// Timeout for a coordinator's response.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Asks in one call.
+/// Maximum number of requests in one call.
 const ASKS_MAX: usize = 1024;
-/// Bytes of one call: some thousand limits in each of many partitions.
+/// Maximum size of one call, enough for several thousand limits in each of many partitions.
 const MESSAGE_MAX: usize = 64 << 20;
 
-/// What the driver works with.
+/// The dependencies of the lease driver.
 pub struct Surroundings {
-    /// Members, and who leads what.
+    /// Provides the membership and the leader of each group.
     pub meta: Arc<dyn Meta>,
-    /// What this node leads.
+    /// Reports which partitions this node leads.
     pub work: Arc<dyn Work>,
-    /// The way to other nodes.
+    /// Connections to the other nodes.
     pub peers: Arc<dyn Peers>,
-    /// Partitions of the queue: the groups that limits are spread over.
+    /// The number of queue partitions, over which the limits are distributed.
     pub partitions: u32,
 }
 
-/// The limits of this node, and its part as a coordinator.
+/// Runs this node's side of the lease protocol, both as lessee and as coordinator.
 pub struct Driver {
     around: Surroundings,
     incarnation: u64,
@@ -71,7 +73,7 @@ pub struct Driver {
 #[derive(Debug, Default)]
 struct Leading {
     members: Vec<NodeId>,
-    /// Members of before, and until when somebody may go by them.
+    /// Earlier memberships, each with the time until which a node may still be using it.
     former: Vec<(Vec<NodeId>, Instant)>,
     coordinators: BTreeMap<GroupId, Coordinator>,
 }
@@ -88,7 +90,7 @@ impl Leading {
     }
 }
 
-/// What came back from a node: the asks were sent at that time.
+/// The responses from one node. `sent` is when the requests were sent.
 struct Reply {
     from: NodeId,
     sent: Instant,
@@ -96,7 +98,7 @@ struct Reply {
 }
 
 impl Driver {
-    /// Knows the cluster as it is; [`Self::run`] does the rest.
+    /// Creates a driver from the current membership. Call [`Self::run`] to start it.
     #[must_use]
     pub fn new(around: Surroundings) -> Arc<Self> {
         let me = around.meta.me();
@@ -114,13 +116,14 @@ impl Driver {
         })
     }
 
-    /// The service for other nodes, for the cluster's listener.
+    /// The gRPC service that other nodes call, for the cluster listener.
     #[must_use]
     pub fn service(self: &Arc<Self>) -> LimitsServer<Service> {
         LimitsServer::new(Service(Arc::clone(self))).max_decoding_message_size(MESSAGE_MAX)
     }
 
-    /// All limits that are in use here or leased, by name, with the node that coordinates each.
+    /// The status of all limits that are in use or leased on this node, sorted by name, each with
+    /// its coordinating node.
     #[must_use]
     pub fn sights(&self) -> Vec<(Sight, Option<NodeId>)> {
         let sights = self.holder.lock().sights(monotonic());
@@ -128,7 +131,8 @@ impl Driver {
         sights.into_iter().map(|sight| (leader(sight.group), sight)).map(|(l, s)| (s, l)).collect()
     }
 
-    /// Asks and takes answers, for ever. To be spawned on the multi-thread runtime.
+    /// Sends requests and applies responses until the node stops. Spawn it on the multi-thread
+    /// runtime.
     pub async fn run(self: Arc<Self>) {
         let mut cluster = self.around.meta.cluster();
         let mut calls = FuturesUnordered::new();
@@ -150,7 +154,8 @@ impl Driver {
                 (next, least) = (now + pause, soon);
                 self.changed.send_modify(|count| *count += 1);
             }
-            // What is not this node's own any more ends at that moment, not at the next ask.
+            // Wake up when a lease expires, so that the reduction takes effect then and not at the
+            // next request.
             let end = self.holder.lock().next_end(now).filter(|end| *end < next);
             tokio::select! {
                 () = tokio::time::sleep_until(end.unwrap_or(next).into()) => {
@@ -159,7 +164,7 @@ impl Driver {
                 () = self.bell.notified() => next = next.min((now + least).max(monotonic())),
                 change = cluster.changed() => match change {
                     Ok(()) => next = monotonic(),
-                    // The queue is gone, and the node with it.
+                    // The queue has shut down, so the node is stopping.
                     Err(_) => return,
                 },
                 Some(reply) = calls.next() => {
@@ -172,7 +177,7 @@ impl Driver {
         }
     }
 
-    /// How long it is until the next ask, and until one that somebody cannot wait for.
+    /// The delay until the next regular request, and the minimum delay before an urgent one.
     fn pause(&self, now: Instant) -> (Duration, Duration) {
         let holder = self.holder.lock();
         let pause = match (holder.is_short(now), holder.next_end(now)) {
@@ -184,7 +189,7 @@ impl Driver {
         (at_least(pause, leases), at_least(LEAST, leases))
     }
 
-    /// Takes the members as they are, and forgets what is over.
+    /// Updates the membership and drops expired state.
     fn refresh(&self, now: Instant) {
         let members = members(self.around.meta.me(), &self.around.meta.cluster().borrow());
         self.leading.lock().see(&members, now);
@@ -193,7 +198,7 @@ impl Driver {
         holder.tidy(now);
     }
 
-    /// What is to be asked of each node, but for those that are being asked.
+    /// Builds the requests for each coordinating node, except for nodes with a call in flight.
     fn asks(
         &self,
         calling: &HashSet<NodeId>,
@@ -218,7 +223,7 @@ impl Driver {
         Reply { from: self.around.meta.me(), sent, answers }
     }
 
-    /// Asks another node. None when there is no way to it.
+    /// Calls another node. Returns `None` if there is no channel to it.
     fn call(
         &self,
         node: NodeId,
@@ -237,7 +242,7 @@ impl Driver {
             let answers = match asked {
                 Ok(Ok(reply)) => reply.into_inner().answers,
                 Ok(Err(status)) => {
-                    tracing::debug!("{node} was not asked for limits: {status}");
+                    tracing::debug!("cannot request limit leases from {node}: {status}");
                     Vec::new()
                 }
                 Err(_) => Vec::new(),
@@ -257,9 +262,9 @@ impl Driver {
         }
     }
 
-    /// The term in which this node coordinates a group. It does so until another one leads: to hand a
-    /// group over takes as long as servers take to answer, and leases run out within seconds. Whoever has
-    /// told the next coordinator what it has takes nothing more from this one.
+    /// The term in which this node coordinates a group. It keeps coordinating during a leadership
+    /// transfer, because that waits for SMTP replies while leases expire within seconds. A node
+    /// that has reported to the next coordinator accepts nothing more from this one.
     fn term(&self, group: GroupId) -> Option<u64> {
         let work = &self.around.work;
         let led = work.led().into_iter().find(|(led, _)| *led == group);
@@ -268,13 +273,14 @@ impl Driver {
             .or_else(|| known().filter(|term| work.is_responsible(group, *term)))
     }
 
-    /// Answers as the coordinator of a group. None when this node does not lead it for certain.
+    /// Handles a request as the coordinator of a group. Returns `None` unless this node is certain
+    /// to lead it.
     fn answer(&self, group: GroupId, ask: &Ask) -> Option<Answer> {
         let term = self.term(group)?;
         let members = members(self.around.meta.me(), &self.around.meta.cluster().borrow());
         let mut leading = self.leading.lock();
-        // With the lock held: what is granted now was granted under the lease of the quorum, and
-        // before anybody else can have begun to lead.
+        // Check with the lock held, so that every grant is made under the leader's quorum lease,
+        // before another node can have become leader.
         if !self.around.work.may_send(group, term) {
             return None;
         }
@@ -291,14 +297,15 @@ impl Driver {
     }
 }
 
-/// A pause that leaves time for other things with so many leases.
+/// Lengthens a request interval according to the number of leases, so that renewals leave time for
+/// other work.
 fn at_least(pause: Duration, leases: usize) -> Duration {
     let all = PER_LEASE.saturating_mul(u32::try_from(leases).unwrap_or(u32::MAX));
     pause.max(all.min(LEASED_EVERY))
 }
 
-/// The members of the cluster. A node that founded none, or joined none yet, is alone if it is the
-/// first; any other has not heard of its cluster yet.
+/// The members of the cluster. If the membership is empty, node 1 is a standalone node; any other
+/// node has simply not received its cluster's state yet.
 fn members(me: NodeId, cluster: &Cluster) -> Vec<NodeId> {
     if cluster.members.is_empty() && me == NodeId(1) {
         return vec![me];
@@ -327,7 +334,7 @@ impl std::fmt::Debug for Driver {
     }
 }
 
-/// The service that other nodes ask.
+/// The gRPC service that handles lease requests from other nodes.
 #[derive(Clone, Debug)]
 pub struct Service(Arc<Driver>);
 
@@ -339,7 +346,7 @@ impl Limits for Service {
     ) -> Result<Response<proto::ShareReply>, Status> {
         let proto::ShareRequest { node_id, incarnation, asks } = request.into_inner();
         if asks.len() > ASKS_MAX {
-            return Err(Status::invalid_argument("too many asks in one call"));
+            return Err(Status::invalid_argument("too many lease requests in one call"));
         }
         let asks = asks.into_iter().map(|ask| wire::from_ask(NodeId(node_id), incarnation, ask));
         let answer = |(group, ask): (GroupId, Ask)| {
@@ -357,14 +364,14 @@ mod tests {
     use crate::testing::World;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn limits_are_shared_out_while_their_group_is_handed_over() {
+    async fn coordinator_keeps_granting_leases_during_a_leadership_transfer() {
         let world = World::of(3, 1).await;
         let group = GroupId::partition(0);
         let leader = world.leader(group).unwrap();
         world.end_steward(leader);
         let driver = &world.nodes[&leader].limits;
         let is_answered = || {
-            // Somebody new each time: of others only later asks count.
+            // Use a new incarnation each time, because a repeated request number would be ignored.
             let ask = Ask {
                 node: NodeId(9),
                 incarnation: rand::random(),
@@ -377,13 +384,13 @@ mod tests {
             };
             driver.answer(group, &ask).is_some()
         };
-        world.until("its leader answers", is_answered).await;
+        world.until("the leader responds", is_answered).await;
         assert!(world.queue(leader).retire(group));
-        world.until("it answers still", is_answered).await;
+        world.until("the leader still responds", is_answered).await;
     }
 
     #[test]
-    fn many_leases_are_renewed_less_often_and_in_time() {
+    fn many_leases_are_renewed_less_often_but_before_they_expire() {
         for (pause, leases, expected_ms) in [
             (LEAST, 100, 50),
             (LEAST, 10_000, 250),

@@ -1,4 +1,5 @@
-//! One limit, as its coordinator sees it: what each node may be using, and what it gets next.
+//! The coordinator's state for one leased limit: what each node may be using, and what it is
+//! granted next.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,10 +12,10 @@ use super::coordinator::Room;
 use super::protocol::{Grant, Item, LEASE_COUNTED};
 use super::{max_min, safe_share};
 
-/// When there is less than one unit for each node that wants some, units go around in turns of this
-/// length.
+/// If there is less than one unit for each node that wants some, the units rotate among the nodes
+/// in time slices of this length.
 const TURN: Duration = Duration::from_secs(15);
-/// A limit of which nobody wants more than its safe share for this long is not leased any more.
+/// A limit stops being leased when no node has wanted more than its safe share for this long.
 const CALM: Duration = Duration::from_secs(10);
 
 /// A grant that may be in use.
@@ -22,48 +23,49 @@ const CALM: Duration = Duration::from_secs(10);
 struct Granted {
     serial: u64,
     amount: u64,
-    /// It is counted so long.
+    /// The grant stays reserved until this time.
     until: Instant,
 }
 
-/// What is known of one node.
+/// The coordinator's state for one node's lease.
 #[derive(Clone, Debug, Default)]
 struct Hold {
-    /// In the order in which they were made: the first one is what the node goes by, as far as is
-    /// known, and the last one is what it will go by.
+    /// The grants in the order in which they were made. The first is the one that the node is known
+    /// to use, and the last is the one that it will use.
     grants: Vec<Granted>,
-    /// What it said that it has. None when it did not name the limit: then it is the safe share.
+    /// The amount that the node reported. `None` if it did not list the limit, in which case it has
+    /// its safe share.
     said: Option<u64>,
-    /// Its lease takes the place of its safe share until then.
+    /// The lease replaces the node's safe share until this time.
     bound_until: Option<Instant>,
     wanted: u64,
     limit: u64,
     waiting_since: Option<Instant>,
     turn_until: Option<Instant>,
-    /// Of a rate: it has nothing left before then.
+    /// For a rate limit: the node's allowance is used up until this time.
     busy_until: Option<Instant>,
 }
 
 impl Hold {
-    /// The most that it may use under what it was granted.
+    /// The most that the node may use under its unexpired grants.
     fn leased(&self, now: Instant) -> u64 {
         let live = self.grants.iter().filter(|granted| granted.until > now);
         live.map(|granted| granted.amount).max().unwrap_or(0)
     }
 }
 
-/// A limit that is leased out.
+/// A limit that is being leased.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     bound: Bound,
-    /// Of its key.
+    /// The hash of the limit's key.
     hash: u64,
-    /// The node that asks has named it.
+    /// Whether the current request lists this limit.
     named: bool,
     holds: BTreeMap<NodeId, Hold>,
-    /// While learning: what each node had when it was first heard of.
+    /// During the learning phase: the amount that each node had at its first request.
     told: BTreeMap<NodeId, u64>,
-    /// Of a rate that one node has at a time: the next one may begin then.
+    /// For a rate that only one node may hold at a time: when the next node may start.
     free_at: Instant,
     calm_since: Option<Instant>,
 }
@@ -76,13 +78,13 @@ impl Entry {
             named: false,
             holds: BTreeMap::new(),
             told: BTreeMap::new(),
-            // Somebody may have used it up before this coordinator was there.
+            // A node may have used up the rate before this coordinator started.
             free_at: room.started + LEASE_COUNTED + gap(bound),
             calm_since: None,
         }
     }
 
-    /// Keeps what a node may be using when it is heard of for the first time.
+    /// During the learning phase, records what a node may be using when it first makes contact.
     pub(super) fn first_contact(&mut self, node: NodeId, room: &Room<'_>) {
         if room.learning {
             let amount = self.sure(node, room);
@@ -90,7 +92,7 @@ impl Entry {
         }
     }
 
-    /// Takes a node's report.
+    /// Applies a node's report on this limit.
     pub(super) fn note(&mut self, node: NodeId, item: &Item, room: &Room<'_>) {
         self.named = true;
         let hold = self.holds.entry(node).or_default();
@@ -106,11 +108,12 @@ impl Entry {
         match known {
             Some(serial) => {
                 hold.grants.retain(|granted| granted.serial >= serial);
-                // The node has answered for what it was told then, and keeps to it.
+                // The node has acknowledged this grant, so it is bound by it.
                 let heard = room.heard(node).map(|at| at + LEASE_COUNTED);
                 hold.bound_until = hold.bound_until.max(heard);
             }
-            // From another coordinator, or from before this limit was leased again.
+            // The grant came from another coordinator, or from an earlier period in which this
+            // limit was leased.
             None => {
                 hold.grants.retain(|granted| granted.serial > 0);
                 let until = room.now + LEASE_COUNTED;
@@ -125,7 +128,7 @@ impl Entry {
             self.free_at = self.free_at.max(busy_until);
             hold.busy_until = None;
         }
-        // While configurations differ, the smaller limit counts.
+        // While the nodes' configurations differ, the smallest limit applies.
         let live = self.holds.iter().filter(|(node, hold)| hold.limit > 0 && room.is_live(**node));
         if let Some(units) = live.map(|(_, hold)| hold.limit).min() {
             let changed = Bound { units, ..item.bound.clone() };
@@ -135,12 +138,12 @@ impl Entry {
         }
     }
 
-    /// Has the ask named this limit? The next one begins anew.
+    /// Whether the current request listed this limit. Resets the flag for the next request.
     pub(super) fn was_named(&mut self) -> bool {
         std::mem::take(&mut self.named)
     }
 
-    /// A node has told of all its leases, and this limit was not among them.
+    /// Records that a node's request listed all its leases, and this limit was not among them.
     pub(super) fn note_absent(&mut self, node: NodeId) {
         if let Some(hold) = self.holds.get_mut(&node) {
             (hold.wanted, hold.limit, hold.said) = (0, 0, None);
@@ -160,13 +163,13 @@ impl Entry {
         }
     }
 
-    /// What a node has for certain, as it says itself.
+    /// The amount that a node certainly has, according to its own report.
     fn sure(&self, node: NodeId, room: &Room<'_>) -> u64 {
         let said = self.holds.get(&node).and_then(|hold| hold.said);
         said.unwrap_or_else(|| room.safe(&self.bound, self.hash, node))
     }
 
-    /// What `node` gets now.
+    /// Computes the grant for `node`.
     pub(super) fn grant(&mut self, node: NodeId, room: &Room<'_>, serial: &mut u64) -> Grant {
         self.lapse(room);
         let nodes = room.members.len();
@@ -175,8 +178,8 @@ impl Entry {
         let current = self.reserved(node, room);
         let target = self.targets(node, room, all, least).get(&node).copied().unwrap_or(0);
         let (free, keep) = self.free(room, all);
-        // What may be in use is not always there to be used: as long as that is too much, or not
-        // known, nobody gets more than he says that he has.
+        // A reserved amount is not necessarily available. While the reservations exceed the limit,
+        // or are not fully known, a node starts from no more than it reported.
         let has = if keep && !room.learning { current } else { self.sure(node, room).min(current) };
         let mut amount = target.min(has + free);
         if amount < least {
@@ -206,15 +209,15 @@ impl Entry {
             }
         }
         if !room.may_use_safe_share(node) {
-            // Whatever answer brings it the right to safe shares names this lease, too.
+            // Any response that entitles the node to safe shares also contains this lease.
             hold.bound_until = hold.bound_until.max(Some(until));
         }
         let serial = hold.grants.last().map_or(0, |granted| granted.serial);
         Grant { bound: self.bound.clone(), serial, amount: Some(amount), keep, wait }
     }
 
-    /// Units that nobody may be using; and whether there is no less than that: only then do grants
-    /// go on that are larger than what their holders are to have.
+    /// Returns the number of unreserved units, and whether the reservations fit within the limit.
+    /// Grants above a node's target are renewed only if they do.
     fn free(&self, room: &Room<'_>, all: u64) -> (u64, bool) {
         let used: u64 = room.nodes.iter().copied().map(|node| self.reserved(node, room)).sum();
         let mut free = all.saturating_sub(used);
@@ -226,16 +229,16 @@ impl Entry {
         (free, used <= all)
     }
 
-    /// May a node take its safe share at any time? It has the right to it, and is not known to
-    /// have heard that a lease takes its place.
+    /// Whether the node may use its safe share at any time: it is entitled to it, and has not
+    /// acknowledged a lease that replaces it.
     fn is_free(&self, node: NodeId, room: &Room<'_>) -> bool {
         let bound_until = self.holds.get(&node).and_then(|hold| hold.bound_until);
         let bound = bound_until.is_some_and(|until| until > room.now);
         !bound && room.safe(&self.bound, self.hash, node) > 0
     }
 
-    /// What `asking` and each node that goes by its lease should have. Of the others it is kept
-    /// what they may use.
+    /// The target amounts for `asking` and for every node that is bound by a lease. What the other
+    /// nodes may use stays reserved.
     fn targets(
         &mut self,
         asking: NodeId,
@@ -270,7 +273,8 @@ impl Entry {
         max_min::divide(all, least, &wants)
     }
 
-    /// The safe shares of all nodes, if nobody wants more than that and they are there to be had.
+    /// The safe shares of the live nodes, if no node wants more than that and enough capacity is
+    /// available.
     fn calm(
         &mut self,
         live: &[NodeId],
@@ -292,7 +296,7 @@ impl Entry {
         Some(safe)
     }
 
-    /// Which nodes have their turn, when there is only something for `places` of them.
+    /// Chooses the nodes that get a time slice when there is only enough for `places` of them.
     fn turns(
         &mut self,
         room: &Room<'_>,
@@ -330,7 +334,8 @@ impl Entry {
         chosen.into_iter().map(|(_, node)| node).collect()
     }
 
-    /// Takes note of leases that have run out: whoever had the rate may have used it to the end.
+    /// Processes expired leases. A node that held a rate is assumed to have used it until its lease
+    /// ended.
     fn lapse(&mut self, room: &Room<'_>) {
         let least = safe_share::least(&self.bound, room.members.len());
         let gap = gap(&self.bound);
@@ -347,7 +352,7 @@ impl Entry {
         }
     }
 
-    /// Does every node use no more than its safe share, and has for a while?
+    /// Whether leasing can stop, because every node has stayed within its safe share for a while.
     pub(super) fn is_over(&self, room: &Room<'_>) -> bool {
         let calm = self.calm_since.is_some_and(|since| since + CALM <= room.now);
         let within = |(node, hold): (&NodeId, &Hold)| {

@@ -1,6 +1,8 @@
-//! What this node may use of the limits of the cluster, and what it says about them.
+//! The lessee: tracks how much of each cluster-wide limit this node may use, and builds its lease
+//! requests.
 //!
-//! A pure state machine: time is an argument, and its clock is this node's monotonic one.
+//! It is a pure state machine. The time is passed as an argument and comes from this node's
+//! monotonic clock.
 
 mod status;
 
@@ -15,22 +17,23 @@ pub use self::status::{Sight, State};
 use super::protocol::{Answer, Ask, GIVEN_BACK, Grant, Item, LEASE, RIGHT};
 use super::safe_share;
 
-/// A limit that nobody has used for this long is forgotten.
+/// A limit that has been unused for this long is forgotten.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 
-/// The right to safe shares.
+/// This node's entitlement to safe shares.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Right {
     members: Vec<NodeId>,
-    /// Other members that the node has gone by since: its share is the smallest of all.
+    /// Other memberships that the node has seen since. Its safe share is the smallest under any of
+    /// them.
     also: Vec<Vec<NodeId>>,
-    /// None while the node is alone.
+    /// When the entitlement expires; `None` while this is the only member.
     until: Option<Instant>,
-    /// When the node got it; None when it has had it from the beginning.
+    /// When the node obtained the entitlement; `None` if it has had it from the start.
     since: Option<Instant>,
 }
 
-/// What is between this node and the coordinator of one group.
+/// The protocol state between this node and the coordinator of one group.
 #[derive(Clone, Debug, Default)]
 struct Link {
     epoch: u64,
@@ -40,20 +43,20 @@ struct Link {
     learning: bool,
 }
 
-/// A lease.
+/// This node's lease on one limit.
 #[derive(Clone, Copy, Debug)]
 struct Lease {
     epoch: u64,
     serial: u64,
     amount: u64,
     until: Instant,
-    /// A smaller one, which takes effect once no more than that is in use.
+    /// A reduced lease, which takes effect once usage has dropped to its amount.
     next: Option<Smaller>,
-    /// The safe share is this node's again then.
+    /// When the node regains its full safe share.
     back_at: Instant,
 }
 
-/// A lease that waits until no more than that is in use.
+/// A reduced lease that is waiting for usage to drop to its amount.
 #[derive(Clone, Copy, Debug)]
 struct Smaller {
     epoch: u64,
@@ -65,7 +68,7 @@ struct Smaller {
 #[derive(Clone, Debug)]
 struct Record {
     bound: Bound,
-    /// Of its key.
+    /// The hash of the limit's key.
     hash: u64,
     group: GroupId,
     used: u64,
@@ -73,14 +76,14 @@ struct Record {
     wanted_until: Option<Instant>,
     busy_until: Option<Instant>,
     lease: Option<Lease>,
-    /// What was wanted in the last ask.
+    /// The demand reported in the last request.
     asked: u64,
     touched: Instant,
-    /// There were too few units for anything when it was last looked at.
+    /// Whether the share was below the usable minimum at the last check.
     low: bool,
-    /// The first event of a rate after that.
+    /// For a rate: the earliest time of the first event after the share became usable.
     ready_at: Option<Instant>,
-    /// The first event of a rate that another node had before.
+    /// For a rate that another node held before: the earliest time of this node's first event.
     barred_until: Option<Instant>,
 }
 
@@ -95,14 +98,15 @@ impl Record {
     }
 }
 
-/// What a node may do at one moment.
+/// What a node may use at a given moment: `open` is the limit for new use, and `held` the limit for
+/// use that already exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Allowed {
     open: u64,
     held: u64,
 }
 
-/// The limits of this node.
+/// This node's state for all cluster-wide limits.
 #[derive(Clone, Debug)]
 pub struct Holder {
     me: NodeId,
@@ -111,14 +115,16 @@ pub struct Holder {
     members: Vec<NodeId>,
     links: BTreeMap<GroupId, Link>,
     records: HashMap<Key, Record>,
-    /// The same by the group whose leader coordinates them.
+    /// The keys of `records`, indexed by the group whose leader coordinates them.
     of_groups: BTreeMap<GroupId, HashSet<Key>>,
-    /// Somebody waits for more, or others may have more.
+    /// Whether a request should be sent soon, because this node needs more or has released units
+    /// that others can use.
     urgent: bool,
 }
 
 impl Holder {
-    /// A node that knows the cluster as `members`. `incarnation` is drawn at its start.
+    /// Creates the lessee of a node whose cluster consists of `members`. `incarnation` is a random
+    /// number chosen at process start.
     #[must_use]
     pub fn new(me: NodeId, incarnation: u64, partitions: u32, members: Vec<NodeId>) -> Self {
         let groups = (0..partitions).map(GroupId::partition);
@@ -139,13 +145,13 @@ impl Holder {
         holder
     }
 
-    /// Is nobody else a member?
+    /// Whether this node is the only member.
     #[must_use]
     pub fn is_alone(&self) -> bool {
         self.members == [self.me]
     }
 
-    /// Takes the members as they are known here now.
+    /// Updates the membership as currently known on this node.
     pub fn set_members(&mut self, members: Vec<NodeId>, now: Instant) {
         if self.members == members {
             return;
@@ -154,7 +160,7 @@ impl Holder {
         let alone = self.is_alone();
         for link in self.links.values_mut() {
             if alone {
-                // With the last other member, whatever it held is gone.
+                // The last other member has left, so anything it held is free.
                 let members = vec![self.me];
                 let (also, until, since) = (Vec::new(), None, Some(now));
                 link.right = Some(Right { members, also, until, since });
@@ -173,7 +179,7 @@ impl Holder {
         GroupId::partition(u32::try_from(number).unwrap_or(0))
     }
 
-    /// The limits of a group.
+    /// The keys of the limits that a group coordinates.
     fn of_group(&self, group: GroupId) -> impl Iterator<Item = &Key> {
         self.of_groups.get(&group).into_iter().flatten()
     }
@@ -184,7 +190,7 @@ impl Holder {
         self.records.insert(key, record);
     }
 
-    /// What may be used of `bound` now. Takes note of what it is used for.
+    /// Records the current usage of `bound` and returns how much of it this node may use.
     pub fn share(&mut self, bound: &Bound, usage: Usage, now: Instant) -> Share {
         if !self.records.contains_key(&bound.key) {
             self.insert(self.fresh(bound, now));
@@ -238,7 +244,7 @@ impl Holder {
         record
     }
 
-    /// Its part of a limit that nobody has leased out.
+    /// This node's safe share, which applies while the limit is not leased.
     fn safe(&self, record: &Record, now: Instant) -> u64 {
         let link = self.links.get(&record.group);
         let right = link.and_then(|link| link.right.as_ref());
@@ -253,7 +259,7 @@ impl Holder {
 
     fn allowed(&self, record: &Record, now: Instant) -> Allowed {
         let Allowed { open, held } = self.leased(record, now);
-        // A lease may be from before the configuration became stricter.
+        // The lease may predate a configuration change that lowered the limit.
         Allowed { open: open.min(record.bound.units), held }
     }
 
@@ -277,7 +283,8 @@ impl Holder {
         Allowed { open, held: open }
     }
 
-    /// What is allowed now, with what follows from it for the first event of a rate.
+    /// Computes the current allowance, and updates the earliest time of a rate's first event
+    /// accordingly.
     fn look(&mut self, key: &Key, now: Instant) -> Allowed {
         let Some(record) = self.records.get(key) else { return Allowed { open: 0, held: 0 } };
         let allowed = self.allowed(record, now);
@@ -287,7 +294,7 @@ impl Holder {
         if record.low && !low {
             record.ready_at = Some(now + gap);
         }
-        // With a larger share it has saved up for the first step sooner.
+        // With a larger share, the allowance for the first step accumulates sooner.
         record.ready_at = record.ready_at.map(|at| if low { at } else { at.min(now + gap) });
         record.low = low;
         let over = |lease: Lease| lease.back_at <= now && lease.until <= now;
@@ -297,25 +304,25 @@ impl Holder {
         allowed
     }
 
-    /// Is there something that should not wait for the next second? Asking ends it.
+    /// Whether a request should be sent before the next regular one. Calling this resets the flag.
     pub fn is_urgent(&mut self) -> bool {
         std::mem::take(&mut self.urgent)
     }
 
-    /// Does anybody want more than there is?
+    /// Whether the demand for any limit exceeds this node's allowance.
     #[must_use]
     pub fn is_short(&self, now: Instant) -> bool {
         let short = |record: &Record| record.wanted(now) > self.allowed(record, now).open;
         !self.is_alone() && self.records.values().any(short)
     }
 
-    /// How many leases there are.
+    /// The number of leases that this node holds.
     #[must_use]
     pub fn leases(&self) -> usize {
         self.records.values().filter(|record| record.lease.is_some()).count()
     }
 
-    /// When the next lease runs out, unless it is renewed before.
+    /// When the next lease expires, unless it is renewed first.
     #[must_use]
     pub fn next_end(&self, now: Instant) -> Option<Instant> {
         let leases = self.records.values().filter_map(|record| record.lease);
@@ -323,7 +330,8 @@ impl Holder {
         ends.flatten().filter(|end| *end > now).min()
     }
 
-    /// What to say to the coordinator of `group`. None when the node is alone.
+    /// Builds the request for the coordinator of `group`. Returns `None` if this is the only
+    /// member.
     pub fn ask(&mut self, group: GroupId, now: Instant) -> Option<Ask> {
         if self.is_alone() {
             return None;
@@ -348,7 +356,8 @@ impl Holder {
                 wait: wait.unwrap_or_default(),
             });
         }
-        // What is leased must be told; wishes may be too many to tell.
+        // Put leased limits first: they must be reported, whereas the list of demands may be
+        // truncated.
         items.sort_by_key(|item| item.grant.is_none());
         let link = self.links.get_mut(&group)?;
         link.number += 1;
@@ -365,7 +374,8 @@ impl Holder {
         })
     }
 
-    /// Takes the answer to an ask that was sent at `sent`. False when it says nothing any more.
+    /// Applies the response to a request that was sent at `sent`. Returns false if the response is
+    /// stale.
     pub fn answer(&mut self, group: GroupId, answer: &Answer, sent: Instant, now: Instant) -> bool {
         let Some(link) = self.links.get_mut(&group) else { return false };
         if answer.epoch < link.epoch || answer.number != link.number || self.members == [self.me] {
@@ -425,7 +435,7 @@ impl Holder {
                 Some(lease) if !grant.keep => lease.until,
                 Some(_) | None => until,
             };
-            // The new lease counts once the old use has gone; till then it is not confirmed.
+            // The new lease is acknowledged only once usage has dropped to its amount.
             record.lease = Some(Lease {
                 epoch: old.map_or(0, |lease| lease.epoch),
                 serial: old.map_or(0, |lease| lease.serial),
@@ -447,7 +457,7 @@ impl Holder {
     }
 }
 
-/// Lets a smaller lease take effect once no more than that is in use. True when it did.
+/// Activates a pending reduced lease if usage has dropped to its amount. Returns true if it did.
 fn adopt(record: &mut Record) -> bool {
     let used = record.used;
     let Some(lease) = &mut record.lease else { return false };
@@ -461,7 +471,7 @@ fn adopt(record: &mut Record) -> bool {
     }
 }
 
-/// Fewer units are of no use.
+/// The smallest usable number of units.
 const fn bound_step(bound: &Bound) -> u64 {
     match bound.measure {
         Measure::Places => 1,
@@ -469,12 +479,12 @@ const fn bound_step(bound: &Bound) -> u64 {
     }
 }
 
-/// How long a node that begins with `share` units of a rate waits for its first event: it may
-/// not bring along what it did not save.
+/// How long a node that starts with `share` units of a rate must wait for its first event. It
+/// starts without any saved allowance.
 fn first_gap(bound: &Bound, share: u64) -> Duration {
     match (bound.pace(share), bound.measure) {
         (Some(pace), Measure::Events { step, .. }) => {
-            // Of bytes there are more than fit into 32 bits.
+            // Compute in 128 bits, because byte counts can exceed 32 bits.
             let nanos = pace.period.as_nanos().saturating_mul(u128::from(step));
             let nanos = nanos / u128::from(pace.events.max(1));
             Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))

@@ -1,16 +1,18 @@
-//! Max-min fair division: nobody gets more by taking from somebody who has less.
+//! Max-min fair allocation: no node's share can be increased without reducing that of a node that
+//! has less.
 
 use std::collections::BTreeMap;
 
 use convoy_base::id::NodeId;
 
-/// Nodes that want nothing keep enough for a beginning, as many of them as need no more than this
-/// part of all: they can begin at once when they take over from a node that has died, whose lease
-/// nobody else may use yet.
+/// Nodes without demand keep a minimal share, as long as these total at most `1 /
+/// IDLE_RESERVE_DIVISOR` of the limit. They can then start immediately when they take over from a
+/// failed node, whose lease is still reserved.
 const AMPLE: u64 = 5;
 
-/// Divides `all` units. Who wants something gets at least `least`: the caller sees to it that there
-/// is so much. What nobody wants is divided, too, so that who needs more tomorrow has it already.
+/// Divides `all` units. Every node with demand gets at least `least`; the caller must ensure that
+/// there is enough for that. Surplus units are distributed too, so that a node already has them
+/// when its demand grows.
 pub(super) fn divide(all: u64, least: u64, wants: &BTreeMap<NodeId, u64>) -> BTreeMap<NodeId, u64> {
     let nodes = wants.len() as u64;
     if nodes == 0 {
@@ -35,7 +37,7 @@ pub(super) fn divide(all: u64, least: u64, wants: &BTreeMap<NodeId, u64>) -> BTr
         left -= share;
         shares.insert(*node, share);
     }
-    // The most in need come last, and get what cannot be divided.
+    // The nodes with the highest demand are last in `order`, and get the indivisible remainder.
     for (i, (_, node)) in order.iter().rev().enumerate() {
         let more = left.div_ceil(nodes - i as u64);
         left -= more;
@@ -55,19 +57,19 @@ mod tests {
         let shares = divide(all, least, &map);
         let share = |i| shares.get(&node(i)).copied().unwrap_or_default();
         let shares: Vec<_> = (0..wants.len()).map(share).collect();
-        assert_eq!(shares, expected, "{all} by {wants:?}");
+        assert_eq!(shares, expected, "{all} divided among {wants:?}");
         assert!(shares.iter().sum::<u64>() <= all);
     }
 
     #[test]
-    fn small_wishes_come_true_and_large_ones_are_cut() {
+    fn small_demands_are_met_and_large_ones_are_capped() {
         check(20, 1, &[3, 50, 50], &[3, 8, 9]);
         check(20, 1, &[50, 50, 50], &[6, 7, 7]);
         check(7, 1, &[50, 1], &[6, 1]);
     }
 
     #[test]
-    fn what_nobody_wants_is_divided() {
+    fn surplus_is_distributed() {
         check(4, 1, &[0, 20, 0], &[0, 4, 0]);
         check(9, 1, &[0, 20, 0], &[1, 8, 0]);
         check(12, 1, &[0, 20, 0], &[1, 10, 1]);
@@ -78,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_that_are_of_no_use_are_not_given() {
+    fn shares_below_the_minimum_are_not_granted() {
         check(30, 10, &[30, 0, 0], &[30, 0, 0]);
         check(30, 10, &[12, 30, 0], &[12, 18, 0]);
         check(15, 10, &[0, 0, 0], &[0, 0, 0]);

@@ -1,96 +1,101 @@
-//! What nodes and coordinators say to each other about limits, and for how long it counts.
+//! The lease protocol: the messages between nodes and coordinators, and its timeouts.
 //!
-//! Every time here is a duration on one node's monotonic clock, and each is measured from the side
-//! that makes it shorter for whoever may use something, and longer for whoever counts on that.
+//! Every timeout is a duration on one node's monotonic clock. Each is measured conservatively: it
+//! ends earlier for the node that uses a share, and later for the coordinator that reserves it.
 
 use std::time::Duration;
 
 use convoy_base::id::NodeId;
 use convoy_delivery::limits::Bound;
 
-/// A lease may be used for so long after the ask that brought it was sent.
+/// How long a lease may be used, counted from when its request was sent.
 pub const LEASE: Duration = Duration::from_secs(3);
-/// The coordinator counts it for so long after it was asked: what is cut off at the end of a lease
-/// has the difference to end in, on a busy machine, too.
+/// How long the coordinator reserves a lease after the request. The difference gives connections
+/// time to close after the lease expires, even on a busy machine.
 pub const LEASE_COUNTED: Duration = Duration::from_secs(5);
-/// Who has less than its safe share under a lease takes the safe share again so long after the last
-/// answer. By then all that others have been granted instead has run out: the coordinator counts on
-/// it for [`LEASE_COUNTED`], and what it grants in that time is counted for as long again.
+/// Time after the last response at which a node whose lease was below its safe share regains the
+/// safe share. By then everything granted to others from that share has expired: the coordinator
+/// relies on the lease for [`LEASE_RESERVED`], and what it grants in that time is reserved for as
+/// long again.
 pub const GIVEN_BACK: Duration = Duration::from_secs(11);
-/// Safe shares may be used for so long after the last ask that was answered.
+/// How long safe shares may be used after the last request that was answered.
 pub const RIGHT: Duration = Duration::from_secs(60);
-/// The coordinator counts them for so long.
+/// How long the coordinator reserves a node's safe shares after its last request.
 pub const RIGHT_COUNTED: Duration = Duration::from_secs(70);
-/// A new coordinator takes nothing away in its first moments, while nodes tell it what they have.
+/// A new coordinator reduces no share during this initial period, while nodes report what they
+/// hold.
 pub const GATHERING: Duration = Duration::from_secs(2);
 
-/// A node's report on one limit, and its wish.
+/// A node's report on one limit: its current share, usage and demand.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
     /// The limit as the node's configuration states it.
     pub bound: Bound,
-    /// What the node may use at most as it asks.
+    /// The most that the node may use at the time of the request.
     pub amount: u64,
-    /// Epoch and serial of the grant that it goes by.
+    /// The epoch and serial number of the grant that the node is using.
     pub grant: Option<(u64, u64)>,
     /// Units in use.
     pub used: u64,
-    /// Units that it could use.
+    /// Units that the node could use.
     pub wanted: u64,
-    /// A rate has nothing left for so long.
+    /// For a rate: how long the node's allowance remains used up.
     pub wait: Duration,
 }
 
-/// All that a node says to the coordinator of one group.
+/// A node's lease request to the coordinator of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ask {
-    /// Who asks.
+    /// The requesting node.
     pub node: NodeId,
-    /// Drawn when its program started.
+    /// A random number chosen when the node's process started.
     pub incarnation: u64,
-    /// Counted from 1.
+    /// The request's sequence number, starting at 1.
     pub number: u64,
-    /// The number of the last ask that was answered in `epoch`; 0 when there is none.
+    /// The number of the last request that was answered in `epoch`, or 0 if there is none.
     pub heard: u64,
-    /// Of the last answer.
+    /// The epoch of the last response.
     pub epoch: u64,
-    /// The cluster as it knows it.
+    /// The membership as the node knows it.
     pub members: Vec<NodeId>,
-    /// The members among whom it divides limits for its safe share.
+    /// The membership from which the node computes its safe shares, or `None` if it is not entitled
+    /// to any.
     pub right: Option<Vec<NodeId>>,
-    /// Limits with a lease, or of which it wants more than it may use.
+    /// The limits for which the node holds a lease or wants more than it may use.
     pub items: Vec<Item>,
 }
 
-/// What a node gets of one limit.
+/// A coordinator's grant for one limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
-    /// The limit.
+    /// The limit to which the grant applies.
     pub bound: Bound,
-    /// Numbers grants within an epoch.
+    /// The grant's sequence number within the epoch.
     pub serial: u64,
-    /// Units. None leaves the lease as it is.
+    /// The granted units. `None` leaves the lease unchanged.
     pub amount: Option<u64>,
-    /// A larger grant from before goes on as long as this one, for what is in use.
+    /// Whether an earlier, larger grant is extended along with this one, to cover what is already
+    /// in use.
     pub keep: bool,
-    /// When the first event of a fresh lease may go; None when the lease's own rate says so.
+    /// The delay before the first event of a new lease, or `None` if the lease's own rate
+    /// determines it.
     pub wait: Option<Duration>,
 }
 
-/// What the coordinator of a group answers.
+/// A coordinator's response to a lease request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Of the ask.
+    /// The sequence number of the request.
     pub number: u64,
-    /// The term in which it leads the group.
+    /// The term in which the coordinator leads the group.
     pub epoch: u64,
-    /// It does not know yet what others have granted.
+    /// Whether the coordinator is still learning what earlier coordinators granted.
     pub learning: bool,
-    /// The right to safe shares is a new one, whatever the node went by before.
+    /// Whether `right` supersedes all memberships that the node used before.
     pub settled: bool,
-    /// The right to safe shares, for [`RIGHT`].
+    /// Entitles the node to the safe shares of this membership, for [`ENTITLEMENT`].
     pub right: Option<Vec<NodeId>>,
-    /// Every limit that is leased out, each time: that renews a lease, and one that is not named is over.
-    /// So nothing depends on which of the answers before have come.
+    /// A grant for every leased limit, in every response. Listing a limit renews its lease, and
+    /// omitting it ends the lease, so lost responses do not matter.
     pub grants: Vec<Grant>,
 }

@@ -1,16 +1,17 @@
-//! Safe shares: what each member may use of a limit that nobody has leased out.
+//! Safe shares: the part of a limit that each member may use while the limit is not leased.
 //!
-//! A limit is divided among the members; what is left over goes to the first ones of an order that
-//! is drawn anew for each limit. Shares of all members never add up to more than the limit.
+//! A limit is divided equally among the members. The remainder goes to the first members in a
+//! pseudo-random order that differs for each limit. The shares of all members never add up to more
+//! than the limit.
 
 use convoy_base::id::NodeId;
 use convoy_delivery::limits::{Bound, Measure};
 
-/// A rate with fewer events per member than this is one node's at a time.
+/// A rate with fewer events per member than this is held by one node at a time.
 const EVENTS_EACH: u64 = 10;
 
-/// Units that may be given to `nodes` nodes together. Of a rate, one unit per further node is kept
-/// back: when shares move, each node may have an event more in a period than its share.
+/// The units that may be distributed among `nodes` nodes. For a rate, one unit per additional node
+/// is held back, because a node may exceed its share by one event in a period in which shares move.
 pub(super) fn units(bound: &Bound, nodes: usize) -> u64 {
     match bound.measure {
         Measure::Places => bound.units,
@@ -19,7 +20,7 @@ pub(super) fn units(bound: &Bound, nodes: usize) -> u64 {
     }
 }
 
-/// Fewer units than this are of no use to a node.
+/// The smallest number of units that is useful to a node.
 pub(super) fn least(bound: &Bound, nodes: usize) -> u64 {
     match bound.measure {
         Measure::Places => 1,
@@ -28,13 +29,13 @@ pub(super) fn least(bound: &Bound, nodes: usize) -> u64 {
     }
 }
 
-/// Can only one node at a time have anything of it?
+/// Whether only one node at a time can hold any of this limit.
 pub(super) fn is_exclusive(bound: &Bound, nodes: usize) -> bool {
     let few = bound.units < EVENTS_EACH.saturating_mul(nodes as u64);
     nodes > 1 && few && bound.measure != Measure::Places
 }
 
-/// The safe share of `node` when `members` share. `limit` is the [`hash`] of the limit's key.
+/// The safe share of `node` among `members`. `limit` is the [`hash`] of the limit's key.
 pub(super) fn safe(bound: &Bound, limit: u64, members: &[NodeId], node: NodeId) -> u64 {
     if !members.contains(&node) {
         return 0;
@@ -53,19 +54,19 @@ pub(super) fn safe(bound: &Bound, limit: u64, members: &[NodeId], node: NodeId) 
     if share < least(bound, nodes) { 0 } else { share }
 }
 
-/// The place of a node in the order of a limit with this hash. No two are the same.
+/// The sort key of a node in the order for the limit with this hash. It is unique per node.
 const fn weight(limit: u64, node: NodeId) -> (u64, NodeId) {
     (mixed(limit ^ mixed(node.0)), node)
 }
 
-/// The same on every node and in every version: FNV-1a.
+/// The FNV-1a hash, which is the same on every node and in every version.
 pub(super) fn hash(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
     })
 }
 
-/// Spreads what differs in few bits (the last steps of `splitmix64`).
+/// The `splitmix64` finaliser, which spreads small differences over all bits.
 const fn mixed(mut bits: u64) -> u64 {
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -106,14 +107,14 @@ mod tests {
     }
 
     #[test]
-    fn shares_of_rates_leave_room_for_what_moves() {
+    fn shares_of_rates_hold_back_one_event_per_additional_node() {
         for events in [1, 5, 29, 30, 31, 100, 5000] {
             let rate = Rate { events, period: Duration::from_secs(60) };
             let bound = Bound::events(Key::from_text("k"), rate);
             assert_eq!(sum(&bound, &members(1)), events);
             let three = sum(&bound, &members(3));
             let expected = if events < 30 { 0 } else { events - 2 };
-            assert_eq!(three, expected, "of {events}");
+            assert_eq!(three, expected, "for a rate of {events}");
         }
     }
 
@@ -128,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_over_is_spread() {
+    fn remainders_are_spread_across_nodes() {
         let first = |k: u64| {
             let bound = Bound::places(Key::from_text(&format!("max-smtp-out d{k}/v")), 1);
             members(3).into_iter().find(|node| safe(&bound, &members(3), *node) == 1)

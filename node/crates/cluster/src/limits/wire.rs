@@ -1,4 +1,4 @@
-//! The words of `terms` as protocol buffers.
+//! Conversions between the lease protocol's types and their protobuf messages.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use convoy_proto::limits as proto;
 
 use super::protocol::{Answer, Ask, Grant, Item};
 
-/// Items in one ask. A coordinator leases out fewer limits than this, and those come first.
+/// Maximum number of items in one request. Leased limits come first and a coordinator leases fewer
+/// than this, so they are never cut off.
 const LIST_MAX: usize = 20_000;
 
 fn micros(duration: Duration) -> u64 {
@@ -37,7 +38,7 @@ fn bound(bound: &Bound) -> proto::Bound {
     }
 }
 
-/// None when the other side says nothing that makes sense.
+/// Decodes a limit. Returns `None` if it is missing or invalid.
 fn from_bound(bound: Option<proto::Bound>) -> Option<Bound> {
     let bound = bound?;
     let period = Duration::from_micros(bound.period_us);
@@ -145,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_said_is_what_is_heard() {
+    fn requests_and_responses_round_trip() {
         let rate = Rate { events: 700, period: Duration::from_secs(3600) };
         let bound = Bound::events(Key::from_text("max-msg-rate x/v"), rate);
         let item = Item {
@@ -167,7 +168,7 @@ mod tests {
             items: vec![item],
         };
         let heard = from_ask(NodeId(2), 11, ask(GroupId(5), &said));
-        // Times travel in microseconds.
+        // Durations are rounded to microseconds on the wire, so they are not compared.
         let heard_gap = &heard.1.items[0].bound.measure;
         assert!(matches!(heard_gap, Measure::Events { step: 14, .. }));
         assert_eq!(

@@ -1,9 +1,9 @@
-//! What a node keeps of its membership, in `SPOOL/cluster`: who it is, its certificate and key, and
-//! the authority's certificate.
+//! The identity files in `SPOOL/cluster`: the node's identity, its certificate and key, and the CA
+//! certificate.
 //!
-//! Every file is replaced as a whole and synced. A second copy (`copy.rs`) is written before the
-//! files and confirmed after them, so a start can complete an interrupted write and restore a
-//! damaged file.
+//! Every file is replaced atomically and synced. A second copy is written before the files and
+//! confirmed after them, so that startup can complete an interrupted write and restore a damaged
+//! file.
 
 mod copy;
 
@@ -26,77 +26,82 @@ pub(crate) const OWN: &str = "node.pem";
 const PENDING: &str = "joining.pem";
 const FORMAT: u64 = 1;
 
-/// Who a node is.
+/// The identity of a node within its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Card {
-    /// The cluster's name.
+    /// The cluster's ID.
     pub cluster: String,
-    /// The node's number.
+    /// The node's ID.
     pub node: NodeId,
     /// How many partitions the queue has.
     pub partitions: u32,
-    /// It made the cluster: its groups have a leader from the start. Others wait to be let in.
+    /// Whether this node bootstrapped the cluster, so that its groups have a leader from the start.
+    /// Other nodes wait to be added to the groups.
     pub founder: bool,
-    /// It has run with this number: its queue must be there when it starts again.
+    /// Whether the node has already run with this ID, in which case its queue must exist at
+    /// startup.
     pub started: bool,
-    /// `HOST:PORT` as it was told to the others.
+    /// The `HOST:PORT` that the node advertised to the other nodes.
     pub address: String,
-    /// Members when it joined, to find the others before their list arrives.
+    /// The members at the time of joining, used to reach them until the current list arrives.
     pub members: BTreeMap<NodeId, String>,
-    /// The authority that the token named with which it joined, in hexadecimal digits.
+    /// The hexadecimal CA fingerprint from the token with which the node joined.
     pub joined_by: String,
 }
 
-/// All that the directory holds.
+/// The content of all identity files.
 #[derive(Clone)]
 pub struct Kept {
-    /// Who the node is.
+    /// The node's identity.
     pub card: Card,
-    /// The authority's certificate, and those of another one that takes its place or had it.
+    /// The CA certificate, followed by those of the next or previous CA during a rotation.
     pub authority_pem: String,
     /// The node's certificate and key.
     pub own_pem: String,
 }
 
-/// The directory cannot be used.
+/// An error from reading or writing the identity files.
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
-    /// The system refused.
+    /// A file system operation failed.
     #[error("{}: {source}", path.display())]
     Io {
-        /// File or directory.
+        /// The affected file or directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A file does not hold what it should.
+    /// A file is damaged.
     #[error("{}: {what}", path.display())]
     Damaged {
-        /// The file.
+        /// The damaged file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the damage.
         what: String,
     },
 }
 
-/// Reads the directory; none when the node belongs to no cluster.
+/// Reads the identity files. Returns `None` if the node belongs to no cluster.
 ///
 /// # Errors
-/// See [`FilesError`].
+///
+/// See [`IdentityFilesError`].
 pub fn read(directory: &Path) -> Result<Option<Kept>, FilesError> {
     Ok(inspect(directory, |_| Ok(()))?.map(|found| found.kept))
 }
 
-/// Writes the directory.
+/// Writes all identity files.
 ///
 /// # Errors
-/// See [`FilesError`].
+///
+/// See [`IdentityFilesError`].
 pub fn write(directory: &Path, kept: &Kept) -> Result<(), FilesError> {
     let failed = |source| FilesError::Io { path: directory.to_owned(), source };
     make(directory)?;
     replace(directory, copy::COPY, &copy::copy_text(kept, true))?;
-    // In this order: a node that crashes in between sees by what it trusts that it has to begin
-    // again. Otherwise it would go on with a certificate of an authority that the others forget.
+    // The order matters. After a crash in between, the outdated CA file makes the node renew again.
+    // In the opposite order, it would keep a certificate from a CA that the other nodes are about
+    // to stop trusting.
     replace(directory, OWN, &kept.own_pem)?;
     replace(directory, AUTHORITY, &kept.authority_pem)?;
     replace(directory, IDENTITY, &copy::identity_text(kept))?;
@@ -113,25 +118,27 @@ fn make(directory: &Path) -> Result<(), FilesError> {
     directory.parent().map_or(Ok(()), sync)
 }
 
-/// The key of a node that began to join and did not get to the end.
+/// The key of a node whose join was started but not completed.
 #[must_use]
 pub fn pending_key(directory: &Path) -> Option<String> {
     fs::read_to_string(directory.join(PENDING)).ok()
 }
 
-/// Keeps the key of a node that begins to join.
+/// Stores the key of a node that is starting to join.
 ///
 /// # Errors
-/// See [`FilesError`].
+///
+/// See [`IdentityFilesError`].
 pub fn keep_pending_key(directory: &Path, pem: &str) -> Result<(), FilesError> {
     make(directory)?;
     replace(directory, PENDING, pem)
 }
 
-/// Changes who the node is, and keeps its certificates.
+/// Replaces the node's identity and keeps its certificates.
 ///
 /// # Errors
-/// See [`FilesError`].
+///
+/// See [`IdentityFilesError`].
 pub fn write_card(directory: &Path, card: &Card) -> Result<(), FilesError> {
     let source = io::ErrorKind::NotFound.into();
     let kept = read(directory)?.ok_or(FilesError::Io { path: directory.join(IDENTITY), source })?;
@@ -144,7 +151,7 @@ fn replace(directory: &Path, name: &str, content: &str) -> Result<(), FilesError
     let mut options = OpenOptions::new();
     options.write(true).create_new(true).mode(0o600);
     let file = match options.open(&new) {
-        // Left behind when writing was cut short.
+        // The temporary file was left behind by an interrupted write.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             fs::remove_file(&new).and_then(|()| options.open(&new))
         }
@@ -227,12 +234,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_and_nobody_else_may() {
+    fn files_round_trip_and_are_readable_only_by_the_owner() {
         let spool = tempfile::tempdir().unwrap();
         let directory = spool.path().join("cluster");
         assert!(read(&directory).unwrap().is_none());
         for round in 0..2 {
-            // What a write that was cut short left behind is no hindrance.
+            // A temporary file left by an interrupted write must not cause a failure.
             write(&directory, &kept()).unwrap();
             fs::write(directory.join("node.pem.new"), "half").unwrap();
             let found = read(&directory).unwrap().unwrap();
@@ -250,11 +257,12 @@ mod tests {
     }
 
     #[test]
-    fn a_new_certificate_is_there_before_what_it_belongs_to_is_trusted() {
+    fn node_certificate_is_written_before_the_ca_file() {
         let spool = tempfile::tempdir().unwrap();
         let directory = spool.path().join("cluster");
         write(&directory, &kept()).unwrap();
-        // Nothing can take the place of a directory: writing ends here, as by a crash.
+        // A file cannot be renamed over a directory, so the write stops here as it would in a
+        // crash.
         fs::remove_file(directory.join(OWN)).unwrap();
         fs::create_dir(directory.join(OWN)).unwrap();
         let newer = Kept { authority_pem: "newer".to_owned(), ..kept() };
@@ -263,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told() {
+    fn damaged_identity_file_is_reported() {
         let spool = tempfile::tempdir().unwrap();
         for (content, told) in [
             ("{", "EOF"),

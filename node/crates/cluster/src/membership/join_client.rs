@@ -1,5 +1,5 @@
-//! How this node joins: one call to a member, whose authority is known by its fingerprint, and then
-//! `SPOOL/cluster`.
+//! The join client: makes one call to a member, authenticated by the CA fingerprint in the token,
+//! and stores the resulting credentials in `SPOOL/cluster`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,114 +31,116 @@ use crate::pki::ca::{self, AuthorityError, Pair};
 use crate::pki::credentials::{Credentials, CredentialsError, JOIN_PROTOCOL};
 use crate::pki::subject::ANY_NODE;
 
-/// The member answers within this, its consensus included.
+/// Timeout for the member's response, including the time for its Raft commit.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
-/// A cluster without a leader has one again within this.
+/// How long to keep retrying, enough for a cluster without a leader to elect one.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// What the new node says of itself.
+/// The details that a joining node sends about itself.
 #[derive(Clone, Debug)]
 pub struct Applicant {
-    /// `HOST:PORT` of its cluster listener.
+    /// The advertised `HOST:PORT` of the node's cluster listener.
     pub address: String,
-    /// Where it listens for that; none when it cannot be tried yet.
+    /// The local address of the cluster listener, or `None` if reachability cannot be tested yet.
     pub listener: Option<SocketAddr>,
-    /// Its host name.
+    /// The node's host name.
     pub name: String,
-    /// Formats up to this one are read by it.
+    /// The newest cluster format version that the node can read.
     pub level: u32,
-    /// Formats from this one on are read by it.
+    /// The oldest cluster format version that the node can read.
     pub oldest_level: u32,
-    /// Version of its program.
+    /// The node's software version.
     pub version: String,
-    /// Its `cluster-zone`.
+    /// The node's `cluster-zone` setting.
     pub zone: Option<String>,
 }
 
-/// Why a node did not join.
+/// An error from joining a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The token is none.
+    /// The token is malformed.
     #[error(transparent)]
     Token(#[from] BadToken),
-    /// The token is too old.
-    #[error("the token expired at {0}: `mtactl cluster token` makes a new one")]
+    /// The token has expired.
+    #[error("the token expired at {0}: create a new one with `mtactl cluster token`")]
     Expired(Timestamp),
-    /// The spool is that of a node already.
+    /// The spool already contains the queue of a node.
     #[error(
-        "{} holds the queue of a node, and mail may be in it: join with an empty spool, or start \
-         without --join", .0.display()
+        "{} already holds the queue of a node and may contain mail: join with an empty spool, or \
+         start without --join", .0.display()
     )]
     Occupied(PathBuf),
     /// The spool belongs to another cluster.
     #[error(
-        "{} belongs to {node} of cluster {cluster}, and the token is of another cluster: join with \
-         an empty spool, or start without --join", path.display()
+        "{} belongs to {node} of cluster {cluster}, but the token belongs to another cluster: \
+         join with an empty spool, or start without --join", path.display()
     )]
     OtherCluster {
-        /// The spool.
+        /// The spool directory.
         path: PathBuf,
-        /// Its node.
+        /// The node to which the spool belongs.
         node: NodeId,
-        /// Its cluster.
+        /// The cluster to which the spool belongs.
         cluster: String,
     },
-    /// Nobody answers there, or somebody else.
+    /// The member is unreachable, or a different server answers at its address.
     #[error("{address} cannot be reached: {reason}")]
     Unreachable {
-        /// Where.
+        /// The member's address.
         address: String,
-        /// Why.
+        /// The reason for the failure.
         reason: String,
     },
-    /// Somebody answered that it cannot be done now.
-    #[error("{address} let nobody in: {reason}")]
+    /// The member returned a temporary error.
+    #[error("{address} cannot admit this node at the moment: {reason}")]
     Later {
-        /// Where.
+        /// The member's address.
         address: String,
-        /// Why.
+        /// The member's error message.
         reason: String,
     },
-    /// The cluster refused.
-    #[error("the cluster did not let this node in: {0}")]
+    /// The cluster rejected the request.
+    #[error("the cluster refused to admit this node: {0}")]
     Refused(String),
-    /// Nobody can listen there.
+    /// The cluster listener's address cannot be bound.
     #[error("cluster-listener {address}: {reason}")]
     Listener {
-        /// The address.
+        /// The listener's address.
         address: SocketAddr,
-        /// Why.
+        /// The error from binding it.
         reason: io::Error,
     },
-    /// The key of the node cannot be made.
+    /// The node's key cannot be generated.
     #[error(transparent)]
     Key(#[from] AuthorityError),
-    /// What the cluster gave cannot be kept.
+    /// The credentials received from the cluster cannot be stored.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
 }
 
-/// What is to be done with a spool.
+/// Whether a spool still has to join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readiness {
-    /// Join with it.
+    /// The spool is empty and can join.
     Fresh,
-    /// It is a member of the token's cluster already: just start.
+    /// The node is already a member of the token's cluster and only needs to start.
     Member,
 }
 
-/// May the node with this spool join with this token?
+/// Checks whether the node with this spool may join with this token.
 ///
 /// # Errors
-/// When it belongs to another cluster, or holds the queue of a node.
+///
+/// Fails if the spool belongs to another cluster or already holds a queue.
 pub fn check(
     spool: &Path,
     credentials: &Credentials,
     token: &JoinToken,
 ) -> Result<Readiness, JoinError> {
     if let Some(loaded) = credentials.loaded() {
-        // The authority may have been replaced since.
+        // Also compare with the fingerprint used at join time, because the CA may have been rotated
+        // since.
         let joined_by = loaded.card.joined_by == HEXLOWER.encode(&token.fingerprint);
         if joined_by || loaded.fingerprint == token.fingerprint {
             return Ok(Readiness::Member);
@@ -154,9 +156,11 @@ pub fn check(
     if occupied { Err(JoinError::Occupied(spool.to_owned())) } else { Ok(Readiness::Fresh) }
 }
 
-/// Joins through the member at `address` and keeps what it gives. `tell` hears what it waits for.
+/// Joins the cluster through the member at `address` and stores the credentials that it issues.
+/// `on_retry` is called with the reason whenever the join has to wait.
 ///
 /// # Errors
+///
 /// See [`JoinError`]. The same node may try again with the same token.
 pub async fn join(
     address: &str,
@@ -209,7 +213,8 @@ pub async fn join(
     Ok(card)
 }
 
-/// The question may be asked again: the cluster knows who asks by the key.
+/// Sends the join request, retrying temporary errors. Retries are safe because the cluster
+/// recognises the node by its key.
 async fn ask_until_let_in(
     address: &str,
     fingerprint: [u8; 32],
@@ -240,7 +245,7 @@ async fn attempt(
         |reason: String| JoinError::Unreachable { address: address.to_owned(), reason };
     let stream = tokio::time::timeout(TIME_LIMIT, connect(address, fingerprint))
         .await
-        .map_err(|_| unreachable("no answer in time".to_owned()))?
+        .map_err(|_| unreachable("the connection timed out".to_owned()))?
         .map_err(|error| unreachable(error.to_string()))?;
     ask(stream, request).await.map_err(|status| refused(address, &status))
 }
@@ -289,7 +294,8 @@ async fn connect(address: &str, fingerprint: [u8; 32]) -> io::Result<TlsStream<T
     TlsConnector::from(Arc::new(config)).connect(name, tcp).await
 }
 
-/// Believes the authority with this fingerprint, if the server shows it, and nobody else.
+/// A certificate verifier that trusts only the CA with this fingerprint. The server must include
+/// that CA in its chain.
 #[derive(Debug)]
 struct ByFingerprint {
     fingerprint: [u8; 32],
@@ -308,7 +314,7 @@ impl ServerCertVerifier for ByFingerprint {
         let mut shown = intermediates.iter();
         let authority = shown.find(|c| ca::fingerprint(c) == self.fingerprint);
         let Some(authority) = authority else {
-            let text = "the token is of another cluster: this one has another authority";
+            let text = "the token belongs to another cluster: its CA fingerprint does not match";
             return Err(rustls::Error::General(text.to_owned()));
         };
         let mut roots = RootCertStore::empty();

@@ -1,4 +1,5 @@
-//! Lets new nodes in: answers the one call that needs no certificate, but a token.
+//! The join service: admits new nodes. It is the only call that needs no certificate; a join token
+//! authenticates it instead.
 
 use std::sync::Arc;
 
@@ -18,18 +19,18 @@ use super::token;
 use crate::pki::ca::Authority;
 use crate::rpc::accept::Caller;
 
-/// A request is a few hundred bytes.
+/// Maximum size of a request. A real one is a few hundred bytes.
 const REQUEST_MOST: usize = 16 << 10;
-/// The longest host name, and the longest version.
+/// Maximum length of the host name and of the version.
 const NAME_MOST: usize = 255;
 
-/// The service.
+/// The gRPC service that admits new nodes.
 pub struct JoinService {
     meta: Arc<dyn Meta>,
     partitions: u32,
 }
 
-/// The service as tonic serves it. New nodes get as many partitions as this one has.
+/// Creates the gRPC server. New nodes are given this node's partition count.
 #[must_use]
 pub fn server(meta: Arc<dyn Meta>, partitions: u32) -> JoinServer<JoinService> {
     JoinServer::new(JoinService { meta, partitions }).max_decoding_message_size(REQUEST_MOST)
@@ -55,7 +56,7 @@ impl Join for JoinService {
                 Ok(Response::new(reply))
             }
             Err(status) => {
-                warn!("{from} was not let into the cluster: {}", status.message());
+                warn!("rejected the join request of {from}: {}", status.message());
                 Err(status)
             }
         }
@@ -66,20 +67,22 @@ impl JoinService {
     async fn let_in(&self, request: proto::JoinRequest) -> Result<proto::JoinReply, Status> {
         let cluster = Arc::clone(&self.meta.cluster().borrow());
         let identity = cluster.identity.as_ref();
-        let identity = identity.ok_or_else(|| Status::unavailable("this is no cluster yet"))?;
+        let identity = identity.ok_or_else(|| Status::unavailable("this node does not belong to a cluster yet"))?;
         let authority = Authority::of(identity).map_err(|e| Status::internal(e.to_string()))?;
         let host = check(&request, &cluster)?;
-        // Whoever has no token does not say where this node goes.
+        // Connect back only if the token is valid, so that an unauthenticated client cannot make
+        // this node connect to arbitrary addresses.
         let is_tried = !request.greeting.is_empty() && is_good(&request, &cluster);
         if is_tried {
             let me = self.meta.me();
             let reached = reach(&request.address, &request.greeting).await;
             reached.map_err(|why| {
                 let address = &request.address;
-                Status::unavailable(format!("{me} does not reach the new node at {address}: {why}"))
+                Status::unavailable(format!("{me} cannot reach the new node at {address}: {why}"))
             })?;
         }
-        // A certificate for nobody yet: what cannot be certified must not cost the token.
+        // Issue a trial certificate first, so that a request that cannot be certified does not use
+        // up the token.
         let certify = |node| {
             authority
                 .node(node, &host, &request.public_key, Timestamp::now())
@@ -100,8 +103,9 @@ impl JoinService {
         })
     }
 
-    /// Whoever was at the address of a new node is there no more: its disk was lost, or its machine
-    /// has another use. It would be waited for in vain.
+    /// Removes earlier members that had the new node's address. Such a member is gone, because its
+    /// disk was lost or its machine was reused, and the cluster would otherwise keep waiting for
+    /// it.
     async fn retire_former(&self, new: NodeId, address: &str) {
         let cluster = Arc::clone(&self.meta.cluster().borrow());
         let former = cluster.members.iter().filter(|(node, member)| {
@@ -109,8 +113,8 @@ impl JoinService {
         });
         for (node, _) in former {
             match self.meta.change(Change::set_standing(*node, Standing::Removing)).await {
-                Ok(_) => info!("{new} is where {node} was: {node} is removed"),
-                Err(error) => warn!("{new} is where {node} was, which is still a member: {error}"),
+                Ok(_) => info!("{new} has the address of {node}, removing {node}"),
+                Err(error) => warn!("{new} has the address of {node}, which could not be removed: {error}"),
             }
         }
     }
@@ -138,30 +142,30 @@ impl JoinService {
                 Timestamp::now(),
             ))),
             Err(error) => Err(Status::unavailable(format!(
-                "the cluster cannot let anybody in now ({error}): try again"
+                "the cluster cannot admit nodes at the moment ({error}): try again"
             ))),
         }
     }
 }
 
-/// Does a request bring a token that is known here, or come from a node that was let in by it?
+/// Whether the request has a known token, or comes from a node that was already admitted with it.
 fn is_good(request: &proto::JoinRequest, cluster: &Cluster) -> bool {
     let claim = token::claim(&request.secret, &request.public_key);
     cluster.tokens.contains_key(&token::hash(&request.secret))
         || cluster.members.values().any(|member| member.claim == Some(claim))
 }
 
-/// Why a token was refused, as far as this node knows.
+/// Explains why a token was rejected, as far as this node knows.
 fn reason(expires_at: Option<Timestamp>, now: Timestamp) -> String {
     match expires_at {
         Some(expired) if expired <= now => format!("the token expired at {expired}"),
-        _ => "the token is not known: it was used already, has expired, or is of another cluster; \
-              `mtactl cluster token` makes a new one"
+        _ => "the token is not known: it was used already, has expired, or belongs to another \
+             cluster; create a new one with `mtactl cluster token`"
             .to_owned(),
     }
 }
 
-/// Can it be a member? Gives the host of its address.
+/// Checks that the node is eligible to join. Returns the host part of its address.
 fn check(request: &proto::JoinRequest, cluster: &Cluster) -> Result<String, Status> {
     let (host, _) = host_port::split(&request.address)
         .map_err(|error| Status::failed_precondition(error.to_string()))?;

@@ -1,9 +1,10 @@
-//! Where groups should be, as a function of who belongs to the cluster.
+//! Replica placement by rendezvous hashing: computes from the membership where each Raft group
+//! should be.
 //!
-//! Each group ranks the nodes in an order that depends on group and node alone (rendezvous hashing),
-//! so that a node that comes or goes moves few replicas. Its voters are the highest-ranked nodes that
-//! spread it evenly over zones, as many as the replication factor. All other nodes are learners of
-//! the meta group, since every node must know what it says.
+//! Each group ranks the nodes in an order that depends only on the group and the node, so adding or
+//! removing a node moves few replicas. A group's voters are the highest-ranked nodes that spread it
+//! evenly over zones, up to the replication factor. All other nodes are learners of the meta group,
+//! because every node needs its state.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use convoy_base::id::{GroupId, NodeId};
 use convoy_state::meta::model::{Cluster, Placement, Standing};
 use sha2::{Digest as _, Sha256};
 
-/// Placements of `groups` that differ from those that the cluster has.
+/// The desired placements of `groups` that differ from the cluster's current ones.
 #[must_use]
 pub fn changes(cluster: &Cluster, groups: &[GroupId]) -> Vec<(GroupId, Placement)> {
     let mut leads: BTreeMap<NodeId, usize> = cluster.active().map(|node| (node, 0)).collect();
@@ -26,7 +27,7 @@ pub fn changes(cluster: &Cluster, groups: &[GroupId]) -> Vec<(GroupId, Placement
     changed
 }
 
-/// Where one group should be; counts whom it would be led by.
+/// Computes the placement of one group, and counts its preferred leader in `leads`.
 fn place(
     cluster: &Cluster,
     group: GroupId,
@@ -37,7 +38,7 @@ fn place(
     rest.sort_by_key(|node| std::cmp::Reverse(weight(group, *node)));
     let mut nodes = take_voters(cluster, &mut rest);
     let fewest = nodes.iter().filter_map(|node| leads.get(node).map(|count| (*count, *node)));
-    // The first of those with equally few stays the first of the order.
+    // Ties go to the highest-ranked node.
     let preferred = fewest.min_by_key(|(count, _)| *count).map(|(_, node)| node);
     if let Some(preferred) = preferred {
         *leads.entry(preferred).or_default() += 1;
@@ -48,8 +49,8 @@ fn place(
     (!nodes.is_empty()).then_some(Placement { voters: nodes, learners, reached: false })
 }
 
-/// Takes the voters out of `ranked`: each time the first node whose zone has the fewest voters so
-/// far. A node without a zone shares one with no other node.
+/// Removes the voters from `ranked`, each time picking the first node whose zone has the fewest
+/// voters so far. A node without a zone counts as a zone of its own.
 fn take_voters(cluster: &Cluster, ranked: &mut Vec<NodeId>) -> Vec<NodeId> {
     let zone = |node: &NodeId| cluster.members.get(node)?.zone.as_deref();
     let mut voters: Vec<NodeId> = Vec::new();
@@ -92,7 +93,7 @@ mod tests {
         let changed = changes(cluster, groups);
         let count = changed.len();
         cluster.placement.extend(changed);
-        assert!(changes(cluster, groups).is_empty(), "what is placed stays");
+        assert!(changes(cluster, groups).is_empty(), "placement is stable");
         count
     }
 
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn three_nodes_have_everything_and_lead_a_third_each() {
+    fn three_nodes_replicate_every_group_and_lead_a_third_each() {
         let mut cluster = cluster(1..=3);
         apply(&mut cluster, &groups(10));
         for placement in cluster.placement.values() {
@@ -139,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_draining_node_keeps_its_replicas_and_is_preferred_nowhere() {
+    fn draining_node_keeps_its_replicas_and_is_never_the_preferred_leader() {
         let mut cluster = cluster(1..=3);
         apply(&mut cluster, &groups(10));
         let member = Member { standing: Standing::Draining, ..Member::default() };
@@ -162,7 +163,7 @@ mod tests {
         }
     }
 
-    /// One member for each letter, in the zone of that name.
+    /// Builds a cluster with one member per letter of `zones`, in the zone of that name.
     fn zoned(zones: &str, replication_factor: ReplicationFactor) -> Cluster {
         let member = |zone: char| Member { zone: Some(zone.to_string()), ..Member::default() };
         let members = (1..).map(NodeId).zip(zones.chars().map(member)).collect();
@@ -225,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn one_node_has_all() {
+    fn single_node_holds_every_group() {
         let mut cluster = cluster([7]);
         assert_eq!(apply(&mut cluster, &groups(3)), 3);
         assert!(cluster.placement.values().all(|p| p.voters == [NodeId(7)]));

@@ -1,5 +1,5 @@
-//! What the log says of groups for which no majority answers: their mail waits, and whoever looks for
-//! the reason finds it there with its time. Pure.
+//! Logging of quorum loss. Mail in a group without a quorum has to wait, and these log lines give
+//! operators the reason and the time. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,10 +8,11 @@ use convoy_base::clock::Instant;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_state::model::GroupFigures;
 
-/// Another leader is elected within this time, if there can be one.
+/// How long a group must lack a quorum before it is logged. An election finishes within this time
+/// if one is possible.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Groups of this node without a majority.
+/// Tracks this node's groups that have no quorum.
 #[derive(Debug, Default)]
 pub(crate) struct Majorities {
     missing: BTreeMap<GroupId, Instant>,
@@ -19,7 +20,8 @@ pub(crate) struct Majorities {
 }
 
 impl Majorities {
-    /// Looks at the groups of `me`; gives lines for the log about what has changed.
+    /// Checks the groups of `me` and returns log lines for those that lost or regained their
+    /// quorum.
     pub(crate) fn see(&mut self, me: NodeId, groups: &[GroupFigures], now: Instant) -> Vec<String> {
         let is_here = |one: &&GroupFigures| one.voters.contains(&me) || one.learners.contains(&me);
         let stuck = groups.iter().filter(is_here).filter(|one| !one.is_led(me));
@@ -38,13 +40,13 @@ impl Majorities {
         let mut lines = Vec::new();
         if !gone.is_empty() {
             lines.push(format!(
-                "no majority answers for {}: what they hold waits until more nodes are back \
-                 (mtactl cluster status)",
+                "no quorum for {}: their data is unavailable until more nodes are back (see \
+                 mtactl cluster status)",
                 names(&gone)
             ));
         }
         if !back.is_empty() {
-            lines.push(format!("a majority answers for {} again", names(&back)));
+            lines.push(format!("quorum restored for {}", names(&back)));
         }
         lines
     }
@@ -61,10 +63,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_that_stand_still_are_told_once_and_so_is_their_return() {
+    fn quorum_loss_and_recovery_are_each_logged_once() {
         let (me, other, start) = (NodeId(1), NodeId(2), monotonic());
-        // Led by `leader`, who was heard of so many seconds ago; or, where that is this node, the
-        // other one was.
+        // Builds a group led by `leader`. `seconds` is the time since this node last heard from the
+        // other node.
         let group = |leader: Option<NodeId>, seconds| GroupFigures {
             group: GroupId(2),
             leader,
@@ -80,9 +82,9 @@ mod tests {
             (2, Some(me), 0, ""),
             (10, Some(me), 9, ""),
             (14, None, 9, ""),
-            (15, Some(other), 9, "no majority answers for p0: "),
+            (15, Some(other), 9, "no quorum for p0: "),
             (16, None, 9, ""),
-            (17, Some(other), 0, "a majority answers for p0 again"),
+            (17, Some(other), 0, "quorum restored for p0"),
             (18, Some(other), 0, ""),
         ] {
             let groups = [group(leader, heard), elsewhere.clone()];

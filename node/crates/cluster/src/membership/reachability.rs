@@ -1,8 +1,9 @@
-//! Is a new node where it says that it is?
+//! Reachability check: verifies that a joining node can be reached at its advertised address.
 //!
-//! While it asks to be let in, it greets everybody who connects to its cluster listener, and the
-//! member that it asks goes there first. So a copied address, a name that does not resolve and a
-//! firewall are told to whoever sets the node up, before it is a member that nobody can reach.
+//! While its join request is pending, the node sends a random greeting to every client of its
+//! cluster listener, and the member connects to check it before admitting the node. A copied
+//! address, a name that does not resolve or a firewall is thus reported to the operator before the
+//! node becomes an unreachable member.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,13 +13,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
-/// Nobody else says it.
+/// A random nonce that identifies the joining node.
 pub(crate) type Greeting = [u8; 16];
 
-/// Connecting and hearing the greeting take no longer.
+/// Timeout for connecting and reading the greeting.
 const TIME_LIMIT: Duration = Duration::from_secs(3);
 
-/// Greets until it is ended.
+/// A temporary listener that sends the greeting to every client until it is stopped.
 pub(crate) struct Greeter {
     pub(crate) greeting: Greeting,
     task: JoinHandle<()>,
@@ -31,24 +32,25 @@ impl Greeter {
         let greeting: Greeting = rand::random();
         let task = tokio::spawn(async move {
             while let Ok((mut caller, _)) = listener.accept().await {
-                // Whoever does not read it asks again.
+                // Ignore errors: a member that fails to read the greeting will try again.
                 let _gone = caller.write_all(&greeting).await;
             }
         });
         Ok(Self { greeting, task })
     }
 
-    /// Leaves the address to others.
+    /// Stops listening and releases the address.
     pub(crate) async fn end(self) {
         self.task.abort();
         let _ended = self.task.await;
     }
 }
 
-/// Goes to `address` and listens who is there.
+/// Connects to `address` and checks that it sends the expected greeting.
 ///
 /// # Errors
-/// Why the new node is not reached there.
+///
+/// Returns the reason why the new node is not reachable there.
 pub(crate) async fn reach(address: &str, expected: &[u8]) -> Result<(), String> {
     let heard = async {
         let mut greeting = vec![0; expected.len()];
@@ -60,23 +62,23 @@ pub(crate) async fn reach(address: &str, expected: &[u8]) -> Result<(), String> 
     };
     match tokio::time::timeout(TIME_LIMIT, heard).await {
         Ok(heard) => heard,
-        // A member waits for a handshake.
+        // If an existing member listens there, it stays silent and waits for a TLS handshake.
         Err(_) => Err(format!("no answer, or {SOMEBODY_ELSE}")),
     }
 }
 
-const SOMEBODY_ELSE: &str = "another program answers there";
+const SOMEBODY_ELSE: &str = "another process answers at that address";
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_the_new_node_itself_is_found_where_it_says() {
+    async fn reachability_check_accepts_only_the_joining_node() {
         let anywhere = "127.0.0.1:0".parse().unwrap();
         let taken = TcpListener::bind::<SocketAddr>(anywhere).await.unwrap();
         let address = taken.local_addr().unwrap();
-        assert!(Greeter::start(address).await.is_err(), "somebody listens there");
+        assert!(Greeter::start(address).await.is_err(), "the address is already in use");
         drop(taken);
         let greeter = Greeter::start(address).await.unwrap();
         let place = address.to_string();
@@ -85,7 +87,7 @@ mod tests {
         let greeting = greeter.greeting;
         greeter.end().await;
         assert!(reach(&place, &greeting).await.unwrap_err().contains("refused"));
-        // It can be listened to at once.
+        // The address can be bound again immediately.
         TcpListener::bind(address).await.unwrap();
     }
 }

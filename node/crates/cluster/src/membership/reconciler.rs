@@ -1,10 +1,10 @@
-//! What a node does to keep the cluster as it should be.
+//! The reconciler: moves the cluster towards its desired state.
 //!
-//! A task on every node looks, once a second and whenever the cluster's state changes, at what is
-//! its own to do: the leader of the meta group says where groups should be and forgets members that
-//! have left; the leader of any group moves the group there, step by step, and hands leadership to
-//! the node that is preferred, or to any other when its own node drains. Nothing is remembered
-//! between two looks, so that whoever leads next takes up what was left undone.
+//! Every node runs this task once per second and whenever the cluster's state changes. The leader
+//! of the meta group computes the placement of all groups and deletes members that have left. The
+//! leader of each group moves that group to its placement step by step, and transfers leadership to
+//! the preferred node, or to any other node if its own is draining. No decision depends on state
+//! from earlier passes, so a new leader simply continues any unfinished work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,85 +27,87 @@ use super::placement;
 use super::quorum_log::Majorities;
 use super::stall_detector::Standstill;
 
-/// Between looks.
+/// Interval between reconciliation passes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// A step that takes longer is looked at again.
+/// Timeout for one step. A step that times out is retried in a later pass.
 const STEP: Duration = Duration::from_secs(10);
-/// How long a leader stays before it gives way to the preferred one.
+/// How long a node leads a group before it transfers leadership to the preferred node.
 const SETTLE: Duration = Duration::from_secs(10);
-/// Between two groups that a node gives away to balance.
+/// Minimum interval between two leadership transfers for balancing.
 const BETWEEN: Duration = Duration::from_secs(1);
-/// How long servers may take to answer final dots before leadership is handed over.
+/// How long a leadership transfer waits for the replies to final dots that are in flight.
 const FINISH: Duration = Duration::from_secs(60);
-/// How long the others may take to hear that this node leaves.
+/// Timeout for announcing to the cluster that this node is leaving.
 const ANNOUNCE: Duration = Duration::from_secs(2);
-/// A majority that was not heard of for longer is gone.
+/// A quorum that has been silent for longer than this is considered lost.
 const HEARD: Duration = Duration::from_secs(1);
-/// How long a successor may take to lead.
+/// Timeout for the successor to become leader.
 const TAKE_OVER: Duration = Duration::from_secs(3);
 const CUT_OFF_POLL: Duration = Duration::from_millis(250);
 const TAKE_OVER_POLL: Duration = Duration::from_millis(10);
 
-/// What delivery does for a group.
+/// The reconciler's interface to delivery.
 pub trait Sending: Send + Sync + 'static {
-    /// Resolves when no outcome of `group` is still to be recorded.
+    /// Resolves when `group` has no more delivery results to record.
     fn idle(&self, group: GroupId) -> BoxFuture<'_, ()>;
 }
 
-/// What accounting says of nodes.
+/// The reconciler's interface to accounting.
 pub trait Collecting: Send + Sync + 'static {
-    /// Why `node` would not be a good collector: it cannot write its files, or does not say.
+    /// The reason why `node` should not become the collector, if any: it cannot write its files, or
+    /// does not respond.
     fn hindrance(&self, node: NodeId) -> BoxFuture<'_, Option<String>>;
 }
 
-/// What a steward needs.
+/// The reconciler of one node, with its dependencies.
 pub struct Steward {
     /// The meta group.
     pub meta: Arc<dyn Meta>,
-    /// The groups of this node.
+    /// The Raft groups of this node.
     pub groups: Arc<dyn Groups>,
-    /// Delivery.
+    /// The interface to delivery.
     pub sending: Arc<dyn Sending>,
-    /// Accounting.
+    /// The interface to accounting.
     pub collecting: Arc<dyn Collecting>,
-    /// Groups that are being handed over.
+    /// The groups with a leadership transfer in progress.
     pub handing: Mutex<BTreeSet<GroupId>>,
-    /// What this node says of itself; none until it is known.
+    /// The description that this node publishes about itself; `None` until it is known.
     pub description: watch::Receiver<Option<Description>>,
 }
 
-/// Why leadership stayed.
+/// The reason why a leadership transfer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Kept {
     /// This node does not lead the group.
-    #[error("{0} is not led here")]
+    #[error("this node does not lead {0}")]
     NotLed(GroupId),
-    /// No other voter has the log and answers.
+    /// No other voter is up to date and responsive.
     #[error("no other node can lead {0} now")]
     NoSuccessor(GroupId),
     /// The successor did not take over in time.
     #[error("{1} did not take over {0}")]
     NotTaken(GroupId, NodeId),
-    /// Somebody hands it over already.
-    #[error("{0} is being handed over already")]
+    /// A leadership transfer is already in progress.
+    #[error("a leadership transfer of {0} is already in progress")]
     UnderWay(GroupId),
-    /// Raft refused.
+    /// Raft rejected the transfer.
     #[error("{0}")]
     Failed(String),
 }
 
-/// What became of the groups that a node led when it left.
+/// The outcome of transferring all of a node's leaderships.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Left {
-    /// Others lead these.
+    /// The groups that other nodes now lead.
     pub handed: Vec<GroupId>,
-    /// Nobody could take these.
+    /// The groups that no other node could take over.
     pub kept: Vec<GroupId>,
-    /// Those among them for which nothing can be recorded either: no majority answers.
+    /// The groups in `kept` that have no quorum, so that no results can be recorded for them
+    /// either.
     pub stuck: Vec<GroupId>,
 }
 
-/// A group that is being handed over.
+/// A guard that marks a group's leadership transfer as in progress.
 struct Handing<'a>(&'a Steward, GroupId);
 
 impl Drop for Handing<'_> {
@@ -114,7 +116,7 @@ impl Drop for Handing<'_> {
     }
 }
 
-/// What is remembered between two looks; only to wait, never to decide.
+/// State kept between passes. It only affects timing and logging, never what is decided.
 #[derive(Default)]
 struct Memory {
     led_since: BTreeMap<GroupId, Instant>,
@@ -122,7 +124,7 @@ struct Memory {
     said: BTreeMap<GroupId, String>,
     standstill: Standstill,
     majorities: Majorities,
-    /// The cluster has heard of this node since its start.
+    /// Whether this node has published its description since it started.
     described: bool,
 }
 
@@ -154,7 +156,7 @@ impl Steward {
 
     async fn look(self: &Arc<Self>, cluster: &Cluster, memory: &mut Memory) {
         let me = self.meta.me();
-        // First: without a majority all that follows takes long.
+        // Log quorum loss first, because the following steps are slow without a quorum.
         for line in memory.majorities.see(me, &self.groups.figures(), monotonic()) {
             warn!("{line}");
         }
@@ -177,15 +179,16 @@ impl Steward {
         match timeout(STEP, self.meta.change(change)).await {
             Ok(Ok(changed)) => Some(changed),
             Ok(Err(error)) => {
-                debug!("the cluster's state was not changed: {error}");
+                debug!("cannot change the cluster's state: {error}");
                 None
             }
             Err(_) => None,
         }
     }
 
-    /// Says what this node is, when the cluster knows something else, and once after every start:
-    /// a node that nobody can reach does not hear what is known of it.
+    /// Publishes this node's description if the cluster has a different one. It is also published
+    /// once after every start, because an unreachable node does not receive the cluster's current
+    /// state.
     async fn describe(&self, cluster: &Cluster, memory: &mut Memory) {
         let Some(description) = self.storable_description() else { return };
         let Some(known) = cluster.members.get(&self.meta.me()) else { return };
@@ -195,31 +198,33 @@ impl Steward {
         }
     }
 
-    /// This node's description, without what the cluster's level cannot store.
+    /// This node's description, without the fields that the cluster's format version cannot store.
     fn storable_description(&self) -> Option<Description> {
         let description = self.description.borrow().clone()?;
         let zone = self.meta.cluster().borrow().storable_zone(description.zone);
         Some(Description { zone, ..description })
     }
 
-    /// The meta group's leader says where groups should be, and who has left.
+    /// As leader of the meta group, updates the placement of the groups and deletes members that
+    /// have left.
     async fn plan(&self, cluster: &Cluster, groups: &[GroupFigures]) {
-        // Before anything is placed: replicas go to the new node, not away from others.
+        // Handle replacements before placement, so that replicas move to the new node instead of
+        // between existing ones.
         if let Some((old, new)) = cluster.replaced().next() {
             let change = Change::set_standing(old, Standing::Removing);
             if self.change(change).await == Some(Changed::Done) {
-                info!("{new} takes the place of {old}");
+                info!("{new} replaces {old}");
             }
             return;
         }
         if cluster.may_switch_authority()
             && self.change(Change::switch_authority()).await == Some(Changed::Done)
         {
-            info!("every node trusts the new authority: certificates come from it now");
+            info!("every node trusts the new CA, which issues all certificates from now on");
         }
         let groups: Vec<GroupId> = groups.iter().map(|figures| figures.group).collect();
         for (group, placement) in placement::changes(cluster, &groups) {
-            info!("{group} belongs on {}", names(&placement));
+            info!("placing {group} on {}", names(&placement));
             self.change(Change::place(group, &placement)).await;
         }
         let leaving = cluster.members.iter().filter(|(_, m)| m.standing == Standing::Removing);
@@ -232,7 +237,8 @@ impl Steward {
         }
     }
 
-    /// A leader moves its group to where it should be, and gives way.
+    /// As leader of a group, moves it towards its placement and transfers leadership if
+    /// appropriate.
     async fn keep(
         self: &Arc<Self>,
         cluster: &Cluster,
@@ -247,7 +253,7 @@ impl Steward {
             && figures.joint.is_empty()
             && figures.voters == placement.voters.iter().copied().collect()
             && figures.learners == placement.learners.iter().copied().collect();
-        // A collector that cannot write its files gives way by itself.
+        // The accounting collector steps down by itself if it cannot write its files.
         let may_hang = group != GroupId::ACCOUNTING;
         let drains = cluster.members.get(&me).is_some_and(|m| !m.is_active())
             || may_hang && memory.standstill.sees(figures, monotonic());
@@ -255,9 +261,9 @@ impl Steward {
             match timeout(STEP, self.groups.move_to(group, placement.clone())).await {
                 Ok(Ok(moved)) => memory.tell(group, &moved),
                 Ok(Err(reason)) => debug!("{reason}"),
-                Err(_) => debug!("{group}: a change of members takes long"),
+                Err(_) => debug!("{group}: the membership change timed out, will retry"),
             }
-            // Who drains does not wait for a replica that may never come.
+            // A draining node does not wait for a new replica, which may never come up.
             if !drains {
                 return;
             }
@@ -268,8 +274,8 @@ impl Steward {
         self.balance(cluster, figures, placement, drains, memory).await;
     }
 
-    /// A leader that will not be a member any more lets one lead that will. True when somebody
-    /// else leads now.
+    /// Transfers leadership to a remaining voter before this node leaves the group. Returns true if
+    /// another node now leads.
     async fn give_way_before_leaving(
         self: &Arc<Self>,
         figures: &GroupFigures,
@@ -312,30 +318,32 @@ impl Steward {
         if group == GroupId::ACCOUNTING
             && let Some(reason) = self.collecting.hindrance(next).await
         {
-            return memory.tell(group, &Moved::Waiting(format!("{next} cannot collect: {reason}")));
+            return memory.tell(group, &Moved::Waiting(format!("{next} cannot become the accounting collector: {reason}")));
         }
         self.give_way(group, next).await;
     }
 
-    /// Hands a group over, and waits for a moment only: servers may take long to answer, and neither other
-    /// groups nor what this node has to say wait for them. True when the other node leads now.
+    /// Starts a leadership transfer and waits only briefly for it. SMTP servers may be slow to
+    /// reply, and that must not delay other groups or this node's own updates. Returns true if the
+    /// other node now leads.
     async fn give_way(self: &Arc<Self>, group: GroupId, next: NodeId) -> bool {
         let handed = timeout(BETWEEN, self.hand_over(group, next)).await;
         match &handed {
             Ok(Ok(())) => info!("{next} leads {group} now"),
             Ok(Err(kept)) => debug!("{kept}"),
-            Err(_) => info!("{next} is to lead {group} when what is under way there has ended"),
+            Err(_) => info!("{next} will lead {group} once its deliveries in flight have finished"),
         }
         matches!(handed, Ok(Ok(())))
     }
 
-    /// Hands the leadership of a group to `next`: no new transaction begins, those under way are
-    /// finished and recorded, then the other node leads. It goes on when the caller has gone: an
-    /// operator may not wait for it, and half-way nobody sends.
+    /// Transfers leadership of a group to `next`. New transactions are stopped, those in flight are
+    /// finished and recorded, and then the other node takes over. The transfer continues if the
+    /// caller goes away, because an operator may not wait for it and no node sends while it is half
+    /// done.
     ///
     /// # Errors
     ///
-    /// When leadership stays here; then this node goes on sending.
+    /// Fails if this node remains leader; it then resumes sending.
     pub async fn hand_over(self: &Arc<Self>, group: GroupId, next: NodeId) -> Result<(), Kept> {
         let steward = Arc::clone(self);
         let handing = tokio::spawn(async move { steward.give(group, next).await });
@@ -353,20 +361,23 @@ impl Steward {
             return Err(Kept::UnderWay(group));
         }
         let _handing = Handing(self, group);
-        // Who has just been elected begins to send a moment later: not while another one takes over.
+        // A newly elected leader starts sending shortly afterwards. Wait until it can be retired,
+        // so that it does not start during the transfer.
         let retired = async {
             while !self.groups.retire(group) && group.is_partition() {
                 tokio::time::sleep(TAKE_OVER_POLL).await;
             }
         };
-        // One that does not come to it has nothing under way.
+        // A timeout is harmless: a leader that never started sending has nothing in flight.
         let _late = timeout(TAKE_OVER, retired).await;
         tokio::select! {
             idle = timeout(FINISH, self.sending.idle(group)) => if idle.is_err() {
-                warn!("{group} is handed over while sessions still work on it");
+                warn!("transferring leadership of {group} although some of its sessions are still \
+                     running");
             },
             () = self.standstill(group) => {
-                warn!("{group} is handed over with results that this node's disk does not take");
+                warn!("transferring leadership of {group} with delivery results not yet applied: \
+                     the local disk is stalled");
             }
             () = self.cut_off(group) => {
                 self.groups.resume(group);
@@ -380,8 +391,8 @@ impl Steward {
         handed
     }
 
-    /// Resolves when no majority answers for a group any more: then no outcome can be recorded, and
-    /// waiting for one is in vain.
+    /// Resolves when a group has lost its quorum. No result can be recorded then, so there is no
+    /// point in waiting for one.
     async fn cut_off(&self, group: GroupId) {
         let me = self.meta.me();
         let at_work =
@@ -391,7 +402,8 @@ impl Steward {
         }
     }
 
-    /// Resolves when the state of a group does not go on here: what waits to be recorded waits in vain.
+    /// Resolves when this node has stopped applying a group's entries. Pending results cannot be
+    /// recorded then.
     async fn standstill(&self, group: GroupId) {
         let mut standstill = Standstill::default();
         let mut hangs = |f: &GroupFigures| f.group == group && standstill.sees(f, monotonic());
@@ -410,8 +422,9 @@ impl Steward {
         timeout(TAKE_OVER, taken).await.map_err(|_| Kept::NotTaken(group, next))
     }
 
-    /// Hands over every group that this node leads, all at once, to whoever can take it; for a
-    /// drain and a stop. Others hear that it leads nothing until it starts again.
+    /// Concurrently transfers leadership of every group that this node leads to any eligible node.
+    /// Used for draining and shutdown. Also announces that this node will lead nothing until it
+    /// restarts.
     pub async fn hand_over_all(self: &Arc<Self>) -> Left {
         let me = self.meta.me();
         let led = self.groups.figures().into_iter().filter(|f| f.leader == Some(me));
@@ -433,17 +446,17 @@ impl Steward {
         left
     }
 
-    /// Says that this node leads nothing until it starts again.
+    /// Announces that this node will lead nothing until it restarts.
     async fn announce(&self) {
         let Some(description) = self.storable_description() else { return };
         let leaving = Description { leaving: true, ..description };
         let change = self.change(Change::describe(self.meta.me(), &leaving));
         if timeout(ANNOUNCE, change).await.is_err() {
-            debug!("the others did not hear in time that this node leaves");
+            debug!("timed out announcing that this node is leaving");
         }
     }
 
-    /// Hands a group over to the first one that takes it.
+    /// Transfers leadership of a group to the first candidate that accepts it.
     async fn give_away(self: &Arc<Self>, group: GroupId) -> Result<(), Kept> {
         let mut last = Kept::NoSuccessor(group);
         for next in self.heirs(group) {
@@ -461,7 +474,8 @@ impl Steward {
         if self.meta.leader(group) == Some(self.meta.me()) { Err(last) } else { Ok(()) }
     }
 
-    /// Who could lead a group, the best first: groups that are given away go to different nodes.
+    /// The candidates for leading a group, best first. They follow the group's placement order,
+    /// which spreads the groups over different nodes.
     fn heirs(&self, group: GroupId) -> Vec<NodeId> {
         let cluster = self.meta.cluster().borrow().clone();
         let placed = cluster.placement.get(&group).map(|p| p.voters.clone()).unwrap_or_default();
@@ -476,7 +490,7 @@ impl Steward {
 }
 
 impl Memory {
-    /// Logs what became of a step, once.
+    /// Logs the outcome of a step, unless it is the same as the last one.
     fn tell(&mut self, group: GroupId, moved: &Moved) {
         let text = match moved {
             Moved::There => {

@@ -1,7 +1,8 @@
-//! Notices that the state of a group does not go on, though there are entries for it.
+//! Apply stall detection: notices when a group has committed entries but its applied index does not
+//! advance.
 //!
-//! Two other nodes are enough to commit an entry. So a leader whose own disk does not answer any more
-//! goes on leading, and can apply nothing: its partition takes no mail, and sends none.
+//! Two other nodes are enough to commit an entry. A leader whose own disk hangs therefore stays
+//! leader but cannot apply anything, so its partition neither accepts nor sends mail.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,15 +11,17 @@ use convoy_base::clock::Instant;
 use convoy_base::id::GroupId;
 use convoy_state::model::GroupFigures;
 
-/// A disk that is only slow lets a state go on within this time.
+/// How long the applied index must stand still to count as a stall. A disk that is merely slow
+/// makes progress within this time.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// States that had something to apply when they were last looked at: how far they were, and since when.
+/// For each group that had unapplied entries at the last check: its applied index, and since when
+/// it has had that value.
 #[derive(Debug, Default)]
 pub(crate) struct Standstill(BTreeMap<GroupId, (u64, Instant)>);
 
 impl Standstill {
-    /// Looks at a group. True when it has stood still for too long.
+    /// Checks a group. Returns true if it has been stalled for too long.
     pub(crate) fn sees(&mut self, figures: &GroupFigures, now: Instant) -> bool {
         let GroupFigures { group, committed, applied, .. } = *figures;
         if committed <= applied {
@@ -40,9 +43,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_state_stands_still_when_it_has_something_to_do_and_does_nothing() {
+    fn group_is_stalled_when_committed_entries_stay_unapplied() {
         let start = monotonic();
-        // Seconds since the start, committed and applied.
+        // Each sample is the seconds since the start, the commit index and the applied index.
         for (looks, expected) in [
             (&[(0, 9, 8), (4, 9, 8), (5, 9, 8)][..], true),
             (&[(0, 9, 8), (4, 20, 12), (8, 20, 12)], false),

@@ -1,8 +1,9 @@
-//! Join tokens: a secret that the cluster knows by its hash, and the fingerprint of the authority
-//! that the new node is to trust.
+//! Join tokens. A token holds a secret, of which the cluster stores only the hash, and the
+//! fingerprint of the CA that the new node must trust.
 //!
-//! `cj1-` and, in URL-safe base64, 16 bytes secret, 32 bytes fingerprint, 8 bytes expiry (for a
-//! better message) and a checksum, so that a token that was cut short is told from a wrong one.
+//! The text form is `cj1-` followed by URL-safe base64 of a 16-byte secret, a 32-byte fingerprint,
+//! an 8-byte expiry time (for a better error message) and a checksum, which distinguishes a
+//! truncated token from a wrong one.
 
 use std::fmt;
 use std::str::FromStr;
@@ -20,11 +21,11 @@ const BYTES: usize = SECRET + FINGERPRINT + 8 + 4;
 /// A join token.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
-    /// What lets one node in.
+    /// The secret that admits one node.
     pub secret: [u8; SECRET],
-    /// SHA-256 of the authority's certificate.
+    /// The SHA-256 fingerprint of the CA certificate.
     pub fingerprint: [u8; FINGERPRINT],
-    /// Not good any more from then on.
+    /// When the token expires.
     pub expires_at: Timestamp,
 }
 
@@ -36,19 +37,19 @@ impl fmt::Debug for JoinToken {
 }
 
 impl JoinToken {
-    /// A new one.
+    /// Generates a token with a random secret.
     #[must_use]
     pub fn generate(fingerprint: [u8; FINGERPRINT], expires_at: Timestamp) -> Self {
         Self { secret: rand::random(), fingerprint, expires_at }
     }
 
-    /// How the cluster knows it.
+    /// The hash under which the cluster stores the token.
     #[must_use]
     pub fn hash(&self) -> [u8; 32] {
         hash(&self.secret)
     }
 
-    /// As it is given to an operator.
+    /// The text form that is shown to an operator.
     #[must_use]
     pub fn text(&self) -> String {
         let mut bytes = Vec::with_capacity(BYTES);
@@ -60,28 +61,30 @@ impl JoinToken {
     }
 }
 
-/// How the cluster knows a secret.
+/// The hash under which the cluster stores a secret.
 #[must_use]
 pub fn hash(secret: &[u8]) -> [u8; 32] {
     Sha256::digest(secret).into()
 }
 
-/// How the cluster knows again who asked with a secret: nobody else has the key.
+/// A hash of the secret and the node's public key, by which the cluster recognises a retry from the
+/// same node.
 #[must_use]
 pub fn claim(secret: &[u8], public_key: &[u8]) -> [u8; 32] {
     Sha256::new().chain_update(secret).chain_update(public_key).finalize().into()
 }
 
-/// The text is no token.
+/// An error from parsing a join token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadToken {
-    /// It begins differently.
+    /// The text does not start with the token prefix.
     #[error(
-        "this is no join token: one begins with {PREFIX} and comes from `mtactl cluster token`"
+        "this is not a join token: a token begins with {PREFIX} and is created with `mtactl \
+         cluster token`"
     )]
     Other,
-    /// Part of it is missing or changed.
-    #[error("the join token is damaged: copy all of it again")]
+    /// The token is truncated or altered.
+    #[error("the join token is damaged: copy the whole token again")]
     Damaged,
 }
 
@@ -111,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_read_back_and_damage_is_seen() {
+    fn tokens_round_trip_and_damage_is_detected() {
         let token = JoinToken::generate([7; 32], Timestamp(1_800_000_000_000));
         let text = token.text();
         assert_eq!(text.parse(), Ok(token.clone()));

@@ -1,7 +1,8 @@
-//! The cluster's authority: it issues the certificates of nodes and operators.
+//! The cluster's certificate authority (CA), which issues the certificates of nodes and operators.
 //!
-//! Its key is in the state of the meta group, so that every node can issue; it is in no file. What
-//! it certifies is in [`Subject`]. Keys are ECDSA on P-256.
+//! The CA's private key is kept in the state of the meta group rather than in a file, so that every
+//! node can issue certificates. [`Subject`] describes the identity that a certificate asserts. Keys
+//! are ECDSA on P-256.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -20,31 +21,31 @@ use sha2::{Digest as _, Sha256};
 
 use super::subject::{self, Subject};
 
-/// Life of an authority.
+/// Validity period of a CA certificate.
 const AUTHORITY_LIFE: Duration = Duration::from_secs(30 * 365 * 86_400);
-/// Life of a node's certificate.
+/// Validity period of a node certificate.
 pub const NODE_LIFE: Duration = Duration::from_secs(90 * 86_400);
-/// Certificates are good from a day earlier on, for clocks that are slow.
+/// Certificates are backdated by one day, to allow for slow clocks.
 const EARLIER: Duration = Duration::from_secs(86_400);
 
-/// A point on P-256, uncompressed.
+/// Length of an uncompressed P-256 point.
 const POINT_BYTES: usize = 65;
 
-/// A certificate cannot be made.
+/// An error from issuing a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
-    /// What the meta group keeps is no authority.
-    #[error("the cluster's authority cannot be used: {0}")]
+    /// The CA key or certificate stored in the meta group is invalid.
+    #[error("the cluster's CA cannot be used: {0}")]
     Unusable(String),
-    /// The key that is to be certified is no key.
+    /// The public key to be certified is invalid.
     #[error("the public key is not a point on P-256")]
     Key,
-    /// The making itself failed.
-    #[error("no certificate can be made: {0}")]
+    /// Generating the key or signing the certificate failed.
+    #[error("cannot create a certificate: {0}")]
     Making(#[from] rcgen::Error),
 }
 
-/// The authority.
+/// The cluster's CA, ready to issue certificates.
 pub struct Authority {
     cluster: String,
     certificate: CertificateDer<'static>,
@@ -53,12 +54,12 @@ pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// A certificate with the key that belongs to it, as PEM.
+/// A certificate and its private key, in PEM format.
 #[derive(Clone)]
 pub struct Pair {
-    /// The certificate.
+    /// The certificate in PEM format.
     pub certificate_pem: String,
-    /// The key.
+    /// The private key in PEM format.
     pub key_pem: String,
 }
 
@@ -66,36 +67,38 @@ pub struct Pair {
 pub struct NodeKey(KeyPair);
 
 impl NodeKey {
-    /// A new one.
+    /// Generates a new key pair.
     ///
     /// # Errors
-    /// When there is no randomness.
+    ///
+    /// Fails if the random number generator fails.
     pub fn generate() -> Result<Self, AuthorityError> {
         Ok(Self(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?))
     }
 
-    /// One that was made before.
+    /// Loads a key pair from PEM.
     ///
     /// # Errors
-    /// When it is none.
+    ///
+    /// Fails if the text is not a P-256 key.
     pub fn from_pem(pem: &str) -> Result<Self, AuthorityError> {
         Ok(Self(KeyPair::from_pem_and_sign_algo(pem, &PKCS_ECDSA_P256_SHA256)?))
     }
 
-    /// The public half: a point on P-256, uncompressed.
+    /// The public key, as an uncompressed P-256 point.
     #[must_use]
     pub fn public(&self) -> Vec<u8> {
         self.0.public_key_raw().to_vec()
     }
 
-    /// Both halves, for the node's own file.
+    /// The key pair in PEM format, to be stored in the node's own file.
     #[must_use]
     pub fn pem(&self) -> String {
         self.0.serialize_pem()
     }
 }
 
-/// A public key that came from elsewhere.
+/// A public key received from another node.
 struct PublicKey(Vec<u8>);
 
 impl PublicKeyData for PublicKey {
@@ -108,10 +111,11 @@ impl PublicKeyData for PublicKey {
     }
 }
 
-/// A new authority, for a new cluster.
+/// Creates the ID and the CA of a new cluster.
 ///
 /// # Errors
-/// When there is no randomness.
+///
+/// Fails if the random number generator fails.
 pub fn found(now: Timestamp) -> Result<Identity, AuthorityError> {
     let id = format!("{:016x}", rand::random::<u64>());
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
@@ -125,10 +129,11 @@ pub fn found(now: Timestamp) -> Result<Identity, AuthorityError> {
     })
 }
 
-/// The authority that is to take the place of the one in use.
+/// Creates the next CA for a CA rotation, cross-signed by the current one.
 ///
 /// # Errors
-/// When there is no randomness, or the one in use cannot be read.
+///
+/// Fails if the random number generator fails or the current CA cannot be read.
 pub fn succeed(identity: &Identity, now: Timestamp) -> Result<OtherAuthority, AuthorityError> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let parameters = authority_parameters(&identity.id, now);
@@ -149,7 +154,7 @@ fn authority_parameters(cluster: &str, now: Timestamp) -> CertificateParams {
     parameters
 }
 
-/// SHA-256 of an authority's certificate. It is in join tokens.
+/// The SHA-256 fingerprint of a CA certificate, as contained in join tokens.
 #[must_use]
 pub fn fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
     Sha256::digest(certificate).into()
@@ -160,17 +165,18 @@ fn authority_name(cluster: &str) -> String {
 }
 
 impl Authority {
-    /// The authority that the meta group keeps.
+    /// Loads the CA stored in the meta group.
     ///
     /// # Errors
-    /// When its key or certificate cannot be read.
+    ///
+    /// Fails if its key or certificate cannot be read.
     pub fn of(identity: &Identity) -> Result<Self, AuthorityError> {
         let pem = identity.authority_certificate_pem.clone();
         let certificate = CertificateDer::from_pem_slice(pem.as_bytes())
             .map_err(|error| AuthorityError::Unusable(error.to_string()))?;
         let key = KeyPair::from_pem(&identity.authority_key_pem)
             .map_err(|error| AuthorityError::Unusable(error.to_string()))?;
-        // An issuer is its name and its key; both are as they were when it was made.
+        // An issuer consists of a name and a key. Both must be the same as when the CA was created.
         let mut parameters = CertificateParams::default();
         parameters.distinguished_name = named(&authority_name(&identity.id));
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign];
@@ -184,30 +190,31 @@ impl Authority {
         })
     }
 
-    /// What nodes trust: its certificate, and those of another authority that takes its place or
-    /// had it.
+    /// The certificates that nodes trust: this CA's and, during a rotation, those of the next or
+    /// previous CA.
     #[must_use]
     pub fn trusted_pem(&self) -> &str {
         &self.trusted_pem
     }
 
-    /// Its certificate.
+    /// The CA certificate in PEM format.
     #[must_use]
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
 
-    /// SHA-256 of its certificate.
+    /// The SHA-256 fingerprint of the CA certificate.
     #[must_use]
     pub fn fingerprint(&self) -> [u8; 32] {
         fingerprint(&self.certificate)
     }
 
-    /// A node's certificate as PEM, for a key that stays on the node. `host` is where the others
-    /// reach it.
+    /// Issues a node certificate in PEM format. The private key never leaves the node. `host` is
+    /// the name or address at which other nodes reach it.
     ///
     /// # Errors
-    /// When `public_key` is none, or `host` cannot stand in a certificate.
+    ///
+    /// Fails if `public_key` is invalid or `host` is not allowed in a certificate.
     pub fn node(
         &self,
         node: NodeId,
@@ -218,10 +225,11 @@ impl Authority {
         self.node_for(node, host, public_key, now, NODE_LIFE)
     }
 
-    /// The same for a life of another length.
+    /// Issues a node certificate with the validity period `life`.
     ///
     /// # Errors
-    /// As [`Self::node`].
+    ///
+    /// See [`Self::node`].
     pub fn node_for(
         &self,
         node: NodeId,
@@ -249,10 +257,11 @@ impl Authority {
         Ok(parameters.signed_by(&key, &self.issuer)?.pem())
     }
 
-    /// Certificate and key of an operator.
+    /// Issues a certificate and key for an operator.
     ///
     /// # Errors
-    /// When the name cannot stand in a certificate.
+    ///
+    /// Fails if the name is not allowed in a certificate.
     pub fn operator(
         &self,
         name: &str,
@@ -305,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_say_whom_they_are_for_and_how_long() {
+    fn certificates_carry_their_subject_and_validity() {
         let identity = found(NOW).unwrap();
         let authority = Authority::of(&identity).unwrap();
         let key = NodeKey::generate().unwrap();
@@ -327,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_is_found_again_in_what_is_kept() {
+    fn ca_can_be_loaded_from_the_stored_identity() {
         let identity = found(NOW).unwrap();
         let (one, two) = (Authority::of(&identity).unwrap(), Authority::of(&identity).unwrap());
         assert_eq!(one.fingerprint(), two.fingerprint());
@@ -339,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_key_is_not_certified() {
+    fn invalid_public_key_is_not_certified() {
         let authority = Authority::of(&found(NOW).unwrap()).unwrap();
         for key in [&[][..], &[4; 64], &[5; 65]] {
             let refused = authority.node(NodeId(2), "mx", key, NOW);

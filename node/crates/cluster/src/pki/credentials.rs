@@ -1,8 +1,9 @@
-//! The node's credentials in use: who it is, and how it speaks TLS with the others.
+//! The node's active credentials: its identity, and the TLS configurations for connections between
+//! nodes.
 //!
-//! TLS 1.3 only, and nobody is believed but the cluster's own authority. Sessions are not resumed,
-//! so that every connection shows a certificate of today. Renewed credentials are used from the
-//! next connection on; those that stand go on.
+//! Only TLS 1.3 is used, and only the cluster's own CA is trusted. Session resumption is disabled,
+//! so that every connection presents a current certificate. Renewed credentials apply to new
+//! connections; existing connections stay open.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,27 +22,27 @@ use super::ca::{self, AuthorityError, NodeKey, Pair};
 use super::subject::Validity;
 use crate::membership::identity_files::{self, Card, Fault, FilesError, Inspection, Kept};
 
-/// What nodes and operators offer in the handshake.
+/// The ALPN protocol that nodes and operators offer.
 pub const PROTOCOL: &[u8] = b"h2";
-/// What a node that wants to join offers; it has no certificate to show.
+/// The ALPN protocol that a joining node offers. Such a node has no certificate yet.
 pub const JOIN_PROTOCOL: &[u8] = b"convoy-join/1";
 
-/// Authorities that are trusted: the first of those that a node keeps. What follows is a bridge
-/// between them.
+/// How many of the stored CA certificates, counted from the first, are trust anchors. Any further
+/// one is a cross-certificate between them.
 const TRUSTED: usize = 2;
 /// How often a running node verifies its identity files.
 const SCRUB_EVERY: Duration = Duration::from_secs(10);
 
-/// Credentials cannot be had or used.
+/// An error from loading or using credentials.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
-    /// The files.
+    /// The identity files cannot be read or written.
     #[error(transparent)]
     Files(#[from] FilesError),
-    /// Certificate and key do not make a TLS configuration.
+    /// The certificate and key do not form a valid TLS configuration.
     #[error("the node's certificate cannot be used: {0}")]
     Unusable(String),
-    /// A certificate cannot be made.
+    /// A certificate cannot be issued.
     #[error(transparent)]
     Authority(#[from] AuthorityError),
 }
@@ -52,51 +53,53 @@ impl From<rustls::Error> for CredentialsError {
     }
 }
 
-/// Credentials as they are at one moment.
+/// An immutable snapshot of the node's credentials.
 #[derive(Clone)]
 pub struct Loaded {
-    /// Who the node is.
+    /// The node's identity.
     pub card: Card,
-    /// SHA-256 of the authority's certificate.
+    /// The SHA-256 fingerprint of the CA certificate.
     pub fingerprint: [u8; 32],
-    /// When the certificate is good.
+    /// The validity period of the node's certificate.
     pub validity: Validity,
-    /// What it trusts, as the cluster has it.
+    /// The trusted CA certificates, in the same form as in the cluster's state.
     pub trusted_pem: String,
-    /// The node's certificate, then the authority's, then those of an authority that takes its place
-    /// or had it.
+    /// The node's certificate, then the CA's, then those of the next or previous CA during a
+    /// rotation.
     pub chain: Vec<CertificateDer<'static>>,
-    /// For those who must show a certificate.
+    /// Server configuration that requires a client certificate.
     pub server: Arc<ServerConfig>,
-    /// For those who want to join.
+    /// Server configuration for joining nodes, without client authentication.
     pub joining: Arc<ServerConfig>,
-    /// Towards other nodes.
+    /// Client configuration for connections to other nodes.
     pub client: Arc<ClientConfig>,
 }
 
-/// The node's credentials, replaced while in use.
+/// The node's credentials, which can be replaced at run time.
 pub struct Credentials {
     directory: PathBuf,
     loaded: watch::Sender<Option<Arc<Loaded>>>,
-    /// What the files should hold. The lock admits one writer of the files at a time.
+    /// The expected content of the files. The lock also serialises writes to them.
     writing: Mutex<Option<Kept>>,
     damage: DamageLog,
 }
 
 impl Credentials {
-    /// Reads `SPOOL/cluster`; it may hold nothing yet.
+    /// Loads the credentials from `SPOOL/cluster`, which may still be empty.
     ///
     /// # Errors
-    /// When what it holds cannot be used.
+    ///
+    /// Fails if the files cannot be used.
     pub fn open(spool: &Path) -> Result<Self, CredentialsError> {
         Self::open_reporting(spool, DamageLog::default())
     }
 
-    /// Like [`Self::open`], which restores damaged files from their second copy, and reports those
-    /// files to `damage`.
+    /// Like [`Self::open`], which restores damaged files from their second copy, but also reports
+    /// those files to `damage`.
     ///
     /// # Errors
-    /// When both copies are damaged, or what they hold cannot be used.
+    ///
+    /// Fails if both copies are damaged or their content cannot be used.
     pub fn open_reporting(spool: &Path, damage: DamageLog) -> Result<Self, CredentialsError> {
         let directory = spool.join("cluster");
         let found = identity_files::inspect(&directory, validate)?;
@@ -148,7 +151,8 @@ impl Credentials {
         self.restore(&found);
     }
 
-    /// A failure does not stop the node, which has a good copy; the next scrub tries again.
+    /// Reports and rewrites damaged files. A failure is not fatal, because the node has a good copy
+    /// and the next scrub retries.
     fn restore(&self, found: &Inspection) {
         for fault in &found.faults {
             self.damage.found(FileKind::Identity, &self.directory.join(fault.name), &fault.problem);
@@ -169,28 +173,29 @@ impl Credentials {
         Ok(())
     }
 
-    /// As they are now; none while the node belongs to no cluster.
+    /// The current credentials, or `None` while the node belongs to no cluster.
     #[must_use]
     pub fn loaded(&self) -> Option<Arc<Loaded>> {
         self.loaded.borrow().clone()
     }
 
-    /// As they are now, and when they change.
+    /// Subscribes to the current credentials and their changes.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<Option<Arc<Loaded>>> {
         self.loaded.subscribe()
     }
 
-    /// Who the node is.
+    /// The node's identity, or `None` while it belongs to no cluster.
     #[must_use]
     pub fn card(&self) -> Option<Card> {
         self.loaded.borrow().as_ref().map(|loaded| loaded.card.clone())
     }
 
-    /// Notes that the node's queue exists from now on. Waits for the disk.
+    /// Records that the node's queue has been created. Blocks on disk I/O.
     ///
     /// # Errors
-    /// When it cannot be written.
+    ///
+    /// Fails if the files cannot be written.
     pub fn note_started(&self) -> Result<(), CredentialsError> {
         let mut writing = self.writing.lock();
         let loaded = self.loaded().filter(|loaded| !loaded.card.started);
@@ -203,11 +208,12 @@ impl Credentials {
         Ok(())
     }
 
-    /// The key with which this node joins: the same one until it has joined, so that the cluster
-    /// knows it again when it was interrupted. Waits for the disk.
+    /// The key with which this node joins. It stays the same until the join has succeeded, so that
+    /// the cluster recognises a retry after an interruption. Blocks on disk I/O.
     ///
     /// # Errors
-    /// When it cannot be made or written.
+    ///
+    /// Fails if the key cannot be generated or written.
     pub fn joining_key(&self) -> Result<NodeKey, CredentialsError> {
         let _one_at_a_time = self.writing.lock();
         let kept = identity_files::pending_key(&self.directory);
@@ -219,10 +225,11 @@ impl Credentials {
         Ok(key)
     }
 
-    /// Keeps new credentials, on disk first, and uses them. Waits for the disk.
+    /// Writes new credentials to disk and then activates them. Blocks on disk I/O.
     ///
     /// # Errors
-    /// When they cannot be used or written; the old ones stay.
+    ///
+    /// Fails if they are unusable or cannot be written; the old ones then stay in use.
     pub fn install(
         &self,
         card: Card,
@@ -240,7 +247,7 @@ impl Credentials {
     }
 }
 
-/// Names the file that keeps the credentials from loading, if any.
+/// Checks that the credentials load, and otherwise identifies the file at fault.
 fn validate(kept: &Kept) -> Result<(), Fault> {
     let Err(error) = load(kept) else { return Ok(()) };
     let authority = CertificateDer::from_pem_slice(kept.authority_pem.as_bytes());
@@ -256,10 +263,10 @@ fn load(kept: &Kept) -> Result<Loaded, CredentialsError> {
     let key = PrivateKeyDer::from_pem_slice(kept.own_pem.as_bytes()).map_err(unusable)?;
     let authorities = CertificateDer::pem_slice_iter(kept.authority_pem.as_bytes());
     let authorities: Vec<_> = authorities.collect::<Result<_, _>>().map_err(unusable)?;
-    let none = || CredentialsError::Unusable("there is no authority".to_owned());
+    let none = || CredentialsError::Unusable("the CA certificate is missing".to_owned());
     let authority = authorities.first().ok_or_else(none)?;
     let validity = Validity::of(&certificate)
-        .ok_or_else(|| CredentialsError::Unusable("it cannot be read".to_owned()))?;
+        .ok_or_else(|| CredentialsError::Unusable("it cannot be parsed".to_owned()))?;
     let fingerprint = ca::fingerprint(authority);
     let mut roots = RootCertStore::empty();
     for trusted in authorities.iter().take(TRUSTED) {
@@ -279,7 +286,8 @@ fn load(kept: &Kept) -> Result<Loaded, CredentialsError> {
     })
 }
 
-/// For those who show a certificate of `clients`, or for those who show none.
+/// Builds a server configuration. If `clients` is given, clients must present a certificate issued
+/// by one of those CAs.
 fn server(
     own: &[CertificateDer<'static>],
     key: &PrivateKeyDer<'static>,
@@ -298,7 +306,7 @@ fn server(
         }
         None => builder.with_no_client_auth(),
     };
-    // The authority goes along for those who know only its fingerprint.
+    // The chain includes the CA certificate, because joining nodes know only its fingerprint.
     let mut config = builder.with_single_cert(own.to_vec(), key.clone_key())?;
     config.alpn_protocols = vec![protocol.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});

@@ -1,6 +1,6 @@
-//! Keeps the node's certificate good: makes the first one when the cluster is founded, and a new
-//! one when two thirds of its life are over or another authority comes or goes. Every node has the authority in its replica of the
-//! meta group, so it asks nobody.
+//! Certificate renewal. Issues the node's first certificate when the cluster is bootstrapped, and a
+//! new one after two thirds of its lifetime or when the set of trusted CAs changes. Every node has
+//! the CA in its replica of the meta group, so no other node is involved.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use super::credentials::{Credentials, CredentialsError};
 use super::subject::Validity;
 use crate::membership::identity_files::Card;
 
-/// How often the certificate is looked at.
+/// How often the certificate is checked.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 
-/// Looks at the certificate for as long as the node runs.
+/// Checks and renews the certificate for as long as the node runs.
 pub async fn run(credentials: Arc<Credentials>, meta: Arc<dyn Meta>, partitions: u32) {
     let mut cluster = meta.cluster();
     let mut failed = String::new();
@@ -31,11 +31,11 @@ pub async fn run(credentials: Arc<Credentials>, meta: Arc<dyn Meta>, partitions:
             Ok(()) => failed.clear(),
             Err(reason) if reason == failed => {}
             Err(reason) => {
-                error!("the node's certificate cannot be renewed: {reason}");
+                error!("cannot renew the node's certificate: {reason}");
                 failed = reason;
             }
         }
-        // Every change of the cluster wakes this up; looking costs nothing.
+        // Also check after every change of the cluster's state; the check is cheap.
         let changed = tokio::time::timeout(LOOK_EVERY, cluster.changed()).await;
         if matches!(changed, Ok(Err(_))) {
             return;
@@ -57,7 +57,7 @@ async fn look(
         Some(loaded) if !due(loaded.validity) && loaded.trusted_pem == trusted => return Ok(()),
         Some(loaded) => loaded.card.clone(),
         None => founders_card(&identity, cluster, me, partitions)
-            .ok_or_else(|| format!("{me} is no member"))?,
+            .ok_or_else(|| format!("{me} is not a member of the cluster"))?,
     };
     let credentials = Arc::clone(credentials);
     let renewing = tokio::task::spawn_blocking(move || renew(&credentials, card, &identity, now));
@@ -81,10 +81,11 @@ fn founders_card(
     Some(Card { cluster, node: me, partitions, founder, started, address, members, joined_by })
 }
 
-/// Makes a key and a certificate, and puts them to use.
+/// Generates a new key and certificate and activates them.
 ///
 /// # Errors
-/// When they cannot be made or written; the old ones stay in use.
+///
+/// Fails if they cannot be created or written; the old ones then stay in use.
 pub fn renew(
     credentials: &Credentials,
     card: Card,

@@ -1,7 +1,7 @@
-//! Who a certificate is for: a URI among its names.
+//! Certificate subjects: a URI in the subject alternative names identifies the holder.
 //!
 //! - `convoy://CLUSTER/node/3`: node 3 of the cluster.
-//! - `convoy://CLUSTER/operator/NAME?role=ROLE`: an operator, with what they may do.
+//! - `convoy://CLUSTER/operator/NAME?role=ROLE`: an operator and their role.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,21 +12,22 @@ use convoy_state::meta::model::Serial;
 use rustls_pki_types::CertificateDer;
 use x509_parser::extensions::GeneralName;
 
-/// In the certificate of every node, for clients that do not mind which one they reach.
+/// A DNS name in every node's certificate, for clients that accept any node.
 pub const ANY_NODE: &str = "node.convoy.internal";
 
-/// In the certificate of one node only, so that a connection to it cannot end at another one.
+/// A DNS name that is only in this node's certificate, so that a client can verify that it reached
+/// this node.
 #[must_use]
 pub fn name_of(node: NodeId) -> String {
     format!("{node}.convoy.internal")
 }
 
-/// Whom a certificate is for.
+/// The identity that a certificate asserts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
-    /// The cluster's name.
+    /// The cluster's ID.
     pub cluster: String,
-    /// Node or operator.
+    /// The node or operator that holds the certificate.
     pub peer: Peer,
 }
 
@@ -42,7 +43,7 @@ impl fmt::Display for Subject {
     }
 }
 
-/// The certificate does not say whom it is for.
+/// The certificate has no valid subject URI.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the certificate names neither a node nor an operator")]
 pub struct NoSubject;
@@ -67,10 +68,11 @@ impl FromStr for Subject {
 }
 
 impl Subject {
-    /// Reads it from a certificate. Whether an authority vouches for it, the caller knows.
+    /// Reads the subject from a certificate. The caller must verify the certificate against the CA.
     ///
     /// # Errors
-    /// When it has no such name.
+    ///
+    /// Fails if the certificate has no valid subject URI.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, NoSubject> {
         let (_, parsed) =
             x509_parser::parse_x509_certificate(certificate).map_err(|_| NoSubject)?;
@@ -83,24 +85,25 @@ impl Subject {
     }
 }
 
-/// The number by which credentials are known; none if the certificate cannot be read.
+/// The certificate's serial number, which identifies the credentials. `None` if the certificate
+/// cannot be parsed.
 #[must_use]
 pub fn serial_of(certificate: &CertificateDer<'_>) -> Option<Serial> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     Some(Serial(parsed.raw_serial().to_vec()))
 }
 
-/// First and last moment of a certificate.
+/// The validity period of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// Not good before.
+    /// The start of the period (`notBefore`).
     pub from: Timestamp,
-    /// Not good after.
+    /// The end of the period (`notAfter`).
     pub until: Timestamp,
 }
 
 impl Validity {
-    /// Reads it from a certificate; none if it cannot be read.
+    /// Reads the validity period from a certificate. Returns `None` if it cannot be parsed.
     #[must_use]
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
@@ -112,8 +115,8 @@ impl Validity {
         })
     }
 
-    /// Two thirds of its life are over; or it has not begun, since it was made while the clock ran
-    /// ahead, and nobody takes it.
+    /// Whether the certificate is due for renewal: either two thirds of its lifetime have passed,
+    /// or it is not valid yet because it was issued while the clock was ahead.
     #[must_use]
     pub fn is_due(&self, now: Timestamp) -> bool {
         let life = self.until.since(self.from);
@@ -130,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subjects_read_back() {
+    fn subjects_round_trip() {
         let operator = Peer::Operator { name: "anna@example.com".to_owned(), role: Role::Monitor };
         for (peer, uri) in [
             (Peer::Node(NodeId(3)), "convoy://c1/node/3"),
@@ -143,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn other_uris_are_nobody() {
+    fn other_uris_are_rejected() {
         for uri in [
             "",
             "convoy://c1",

@@ -1,9 +1,9 @@
-//! Connections from nodes, operators and nodes that want to join.
+//! The cluster listener: accepts TLS connections from nodes, operators and nodes that want to join.
 //!
-//! Who has no certificate of this cluster that is good now is refused in the handshake or right
-//! behind it, and logged. A node that was removed gets a connection for a moment, and on it no answer
-//! but that. A connection that stands is cut when its node is removed, or its operator's credentials
-//! expire or are taken back.
+//! A client without a currently valid certificate of this cluster is rejected during or immediately
+//! after the handshake, and logged. A removed node gets a short-lived connection on which every
+//! call fails with a message that says so. An established connection is closed when its node is
+//! removed, or when its operator's certificate expires or is revoked.
 
 use std::io;
 use std::net::SocketAddr;
@@ -35,38 +35,39 @@ use super::rejection_log::{self, Refusals};
 use crate::pki::credentials::{Credentials, JOIN_PROTOCOL, Loaded};
 use crate::pki::subject::{self, Subject, Validity};
 
-/// A handshake takes no longer than this.
+/// Timeout for the TLS handshake.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
-/// Handshakes at the same time; more clients wait in the backlog of the socket.
+/// Maximum number of concurrent handshakes. Further clients wait in the socket's backlog.
 const HANDSHAKES: usize = 128;
-/// Nodes that are joining, or were removed, and are served at the same time.
+/// Maximum number of concurrent connections from non-members: joining or removed nodes.
 const STRANGERS: usize = 16;
-/// They ask one question, and need no longer for that.
+/// Maximum lifetime of a non-member's connection, which only needs to make one call.
 const STRANGER_LIMIT: Duration = Duration::from_secs(60);
-/// Connections that may wait for the server to take them.
+/// Number of accepted connections that may wait for the gRPC server.
 const WAITING: usize = 16;
-/// After an error of the socket, such as no free descriptors.
+/// Delay after an `accept` error, such as running out of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Who called, as services find it in the extensions of a request.
+/// The identity of the caller, which services read from the request's extensions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// Somebody with a certificate.
+    /// A node or operator authenticated by a certificate.
     Known(Peer),
-    /// A node that wants to join.
+    /// An unauthenticated node that wants to join.
     Stranger(SocketAddr),
-    /// A node that is no member any more. It may hear that.
+    /// A node that has been removed from the cluster. It only receives an error that says so.
     Removed(NodeId),
 }
 
-/// A connection with its caller.
+/// An accepted connection and the identity of its caller.
 pub struct Connection {
     stream: TlsStream<Socket>,
     caller: Caller,
-    /// Ends when the connection must.
+    /// Resolves when the connection must be closed.
     cut: BoxFuture<'static, ()>,
     _permit: Option<tokio::sync::OwnedSemaphorePermit>,
-    /// None for a member: connections between nodes are in the reserve of the process.
+    /// The file descriptor lease. `None` for a member, because connections between nodes use the
+    /// process's reserved descriptors.
     _lease: Option<Lease>,
 }
 
@@ -78,30 +79,30 @@ impl Connected for Connection {
     }
 }
 
-/// Why a connection is refused.
+/// The reason for rejecting a connection.
 #[derive(Debug, thiserror::Error)]
 enum Refused {
     #[error("this node belongs to no cluster")]
     NoCluster,
-    #[error("no handshake in time")]
+    #[error("the TLS handshake timed out")]
     Slow,
     #[error("{0}")]
     Handshake(#[from] io::Error),
     #[error(transparent)]
     NoSubject(#[from] subject::NoSubject),
-    #[error("its certificate is of cluster {0}")]
+    #[error("the certificate belongs to cluster {0}")]
     OtherCluster(String),
-    #[error("{0} is no member any more")]
+    #[error("{0} is no longer a member")]
     Removed(NodeId),
     #[error("the credentials of {0} were revoked")]
     Revoked(Peer),
-    #[error("too many nodes are joining, or were removed and call nevertheless")]
+    #[error("too many connections from joining or removed nodes")]
     Crowded,
     #[error("this node has no file descriptor to spare")]
     NoDescriptor,
 }
 
-/// Accepts until the stream is dropped.
+/// Accepts connections until the returned stream is dropped.
 #[must_use]
 pub fn accept(
     listener: TcpListener,
@@ -140,7 +141,7 @@ async fn run(listener: TcpListener, door: Arc<Door>, ready: mpsc::Sender<io::Res
         let (tcp, from) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                warn!("cluster listener: {error}");
+                warn!("cannot accept a connection on the cluster listener: {error}");
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
@@ -149,7 +150,7 @@ async fn run(listener: TcpListener, door: Arc<Door>, ready: mpsc::Sender<io::Res
         tokio::spawn(async move {
             let _permit = permit;
             match door.admit(tcp, from).await {
-                // A server that has stopped takes nothing.
+                // Sending fails only if the server has stopped.
                 Ok(connection) => drop(ready.send(Ok(connection)).await),
                 Err(refused) => door.refused(from, &refused),
             }
@@ -190,7 +191,8 @@ impl Door {
                 Ok(Connection { stream, caller: Caller::Known(peer), cut, _permit: None, _lease })
             }
             Err(Refused::Removed(node)) => {
-                // Without a word it would take the cluster for gone, and so would its operator.
+                // Serve the node so that it learns of its removal. Otherwise it, and its operator,
+                // would assume that the cluster is down.
                 self.refused(from, &Refused::Removed(node));
                 self.serve_briefly(stream, Caller::Removed(node))
             }
@@ -198,7 +200,7 @@ impl Door {
         }
     }
 
-    /// A connection for somebody who is no member.
+    /// Creates a short-lived connection for a non-member.
     fn serve_briefly(
         &self,
         stream: TlsStream<Socket>,
@@ -211,7 +213,8 @@ impl Door {
         Ok(Connection { stream, caller, cut, _permit: Some(permit), _lease })
     }
 
-    /// Who shows this certificate, which the authority has vouched for; and when they must go.
+    /// Identifies the holder of a certificate that has already been verified against the CA. Also
+    /// returns a future that resolves when the connection must be closed.
     fn recognise(
         &self,
         shown: &CertificateDer<'_>,
@@ -229,11 +232,12 @@ impl Door {
                 }
                 let mut cluster = self.cluster.clone();
                 async move {
-                    // Without a sender the node is stopping, and the server ends connections.
+                    // If the sender was dropped, the node is stopping and the server closes the
+                    // connections itself.
                     if cluster.wait_for(|known| is_removed(known, node)).await.is_err() {
                         std::future::pending::<()>().await;
                     }
-                    warn!("cluster connection of {node} ended: it is no member any more");
+                    warn!("closing the cluster connection of {node}: it is no longer a member");
                 }
                 .boxed()
             }
@@ -248,7 +252,7 @@ impl Door {
                     if cluster.wait_for(|known| known.is_revoked(&serial)).await.is_err() {
                         std::future::pending::<()>().await;
                     }
-                    warn!("cluster connection of {who} ended: its credentials were revoked");
+                    warn!("closing the cluster connection of {who}: its credentials were revoked");
                 };
                 let expired = tokio::time::sleep(validity.until.since(Timestamp::now()));
                 async move {
@@ -268,13 +272,13 @@ fn lease(consumer: Consumer) -> Result<Lease, Refused> {
     descriptors::try_lease(consumer).ok_or(Refused::NoDescriptor)
 }
 
-/// Numbers of members are given in order and never twice. A number that was not given yet, as far
-/// as is known here, belongs to a node that the others admitted a moment ago.
+/// Whether a node has been removed. Node IDs are assigned in sequence and never reused, so an ID
+/// beyond those known here belongs to a node that other members have just admitted.
 fn is_removed(cluster: &Cluster, node: NodeId) -> bool {
     node.0 < cluster.next_node && !cluster.members.contains_key(&node)
 }
 
-/// The handshake; true for a client that wants to join.
+/// Performs the TLS handshake. The returned flag is true if the client wants to join.
 async fn shake(tcp: TcpStream, loaded: &Loaded) -> io::Result<(TlsStream<Socket>, bool)> {
     tcp.set_nodelay(true)?;
     let start = LazyConfigAcceptor::new(Acceptor::default(), buffered(tcp)).await?;
@@ -294,7 +298,7 @@ impl AsyncRead for Connection {
     ) -> Poll<io::Result<()>> {
         if self.cut.poll_unpin(cx).is_ready() {
             self.cut = std::future::ready(()).boxed();
-            let error = io::Error::new(io::ErrorKind::ConnectionAborted, "not welcome any more");
+            let error = io::Error::new(io::ErrorKind::ConnectionAborted, "the connection is no longer authorised");
             return Poll::Ready(Err(error));
         }
         Pin::new(&mut self.stream).poll_read(cx, buffer)

@@ -1,4 +1,4 @@
-//! Who may call what, decided before a service sees the call.
+//! Authorisation layer: checks the caller's permission before a call reaches its service.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -14,10 +14,10 @@ use tracing::{info, warn};
 
 use super::accept::Caller;
 
-/// Who may make a call. Nodes may make them all.
+/// The permission that a call requires. Nodes may make all calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
-    /// Anybody who gets a connection, a node that wants to join included.
+    /// Any connected client, including a node that wants to join.
     Nothing,
     /// Operators with this role or a higher one.
     Role(Role),
@@ -25,10 +25,11 @@ pub enum Need {
     Node,
 }
 
-/// What a call needs, by its path: `/convoy.admin.v1.Admin/Status`.
+/// Returns the permission required for a gRPC path, such as `/convoy.admin.v1.Admin/Status`.
 pub type Needs = fn(path: &str) -> Need;
 
-/// Refuses callers who may not. Services find the [`Peer`] in the extensions of the request.
+/// A Tower layer that rejects unauthorised calls. Services find the authenticated [`Peer`] in the
+/// request's extensions.
 #[derive(Clone, Copy)]
 pub struct Gate(pub Needs);
 
@@ -40,7 +41,7 @@ impl<S> Layer<S> for Gate {
     }
 }
 
-/// A service behind the gate.
+/// A service wrapped in the authorisation layer.
 #[derive(Clone)]
 pub struct Gated<S> {
     needs: Needs,
@@ -67,8 +68,8 @@ where
         if let Err(status) = judge((self.needs)(path), caller.as_ref()) {
             let who = match &caller {
                 Some(Caller::Known(peer)) => Some(peer.to_string()),
-                Some(Caller::Stranger(from)) => Some(format!("a stranger at {from}")),
-                // It calls all the time, and was logged when it came.
+                Some(Caller::Stranger(from)) => Some(format!("an unauthenticated client at {from}")),
+                // A removed node retries constantly, and was already logged when it connected.
                 Some(Caller::Removed(_)) => None,
                 None => Some("nobody".to_owned()),
             };
@@ -90,17 +91,17 @@ where
 
 fn judge(need: Need, caller: Option<&Caller>) -> Result<(), Status> {
     match (need, caller) {
-        (_, None) => Err(Status::unauthenticated("nobody knows who is calling")),
+        (_, None) => Err(Status::unauthenticated("the caller cannot be identified")),
         (_, Some(Caller::Removed(node))) => Err(Status::permission_denied(format!(
             "{node} was removed from the cluster: stop it and empty its spool; after that it can \
              join as a new node"
         ))),
         (Need::Nothing, Some(_)) | (_, Some(Caller::Known(Peer::Node(_)))) => Ok(()),
         (_, Some(Caller::Stranger(_))) => {
-            Err(Status::unauthenticated("a certificate of the cluster is needed"))
+            Err(Status::unauthenticated("this call requires a certificate issued by the cluster's CA"))
         }
         (Need::Node, Some(Caller::Known(Peer::Operator { .. }))) => {
-            Err(Status::permission_denied("this is for nodes only"))
+            Err(Status::permission_denied("only cluster nodes may make this call"))
         }
         (Need::Role(needed), Some(Caller::Known(Peer::Operator { role, .. }))) => {
             if *role >= needed {
@@ -120,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn callers_may_what_they_may() {
+    fn each_caller_is_authorised_according_to_its_role() {
         let node = Caller::Known(Peer::Node(NodeId(2)));
         let operator = |role| Caller::Known(Peer::Operator { name: "anna".to_owned(), role });
         let (monitor, admin) = (operator(Role::Monitor), operator(Role::Admin));

@@ -1,4 +1,4 @@
-//! Connections to other nodes over TLS.
+//! Outbound TLS connections to other nodes.
 
 use std::io;
 use std::sync::Arc;
@@ -17,26 +17,26 @@ use super::transport::{Dial, Io, Transport};
 use crate::pki::credentials::Credentials;
 use crate::pki::subject;
 
-/// Bytes taken from a socket at a time.
+/// Size of the socket's read buffer.
 const SOCKET_BYTES: usize = 64 << 10;
-/// A connection with its handshake takes no longer than this.
+/// Timeout for connecting, including the TLS handshake.
 const TIME_LIMIT: Duration = Duration::from_secs(3);
 
-/// Dials with the node's credentials, and takes nobody but the node that it means.
+/// Connects with the node's credentials, and verifies that the server is the intended node.
 pub struct TlsDial {
     credentials: Arc<Credentials>,
 }
 
 impl TlsDial {
-    /// Dials with these, as they are at the time.
+    /// Creates a dialer. Each connection uses the credentials that are current at that time.
     #[must_use]
     pub const fn new(credentials: Arc<Credentials>) -> Self {
         Self { credentials }
     }
 }
 
-/// Connections to the other nodes. Those that a node was told of when it joined are known from the
-/// start.
+/// Creates the transport to the other nodes, seeded with the member addresses that this node
+/// received when it joined.
 #[must_use]
 pub fn transport(credentials: &Arc<Credentials>) -> Arc<Transport> {
     let transport = Transport::new(Arc::new(TlsDial::new(Arc::clone(credentials))));
@@ -46,10 +46,11 @@ pub fn transport(credentials: &Arc<Credentials>) -> Arc<Transport> {
     transport
 }
 
-/// What TLS between nodes runs over.
+/// The socket underneath TLS connections between nodes.
 pub(crate) type Socket = BufReader<TcpStream>;
 
-/// The library of TLS asks for 4 KiB at a time, and entries are longer.
+/// Adds a read buffer, because the TLS library reads only 4 KiB at a time and log entries are
+/// larger.
 pub(crate) fn buffered(tcp: TcpStream) -> Socket {
     BufReader::with_capacity(SOCKET_BYTES, tcp)
 }

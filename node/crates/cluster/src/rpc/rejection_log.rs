@@ -1,5 +1,5 @@
-//! What the log says of callers who are refused: the first one from a source at once, then one line
-//! per minute with their number. Pure.
+//! Rate-limited logging of rejected connections. The first rejection from a source is logged
+//! immediately, and further ones as one summary line per minute. This module does no I/O.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use convoy_base::clock::Instant;
 
-/// Between two lines about the same source.
+/// Minimum interval between two log lines about the same source.
 pub(crate) const PERIOD: Duration = Duration::from_secs(60);
-/// Sources that are told apart; the others are one.
+/// Maximum number of sources tracked individually. All further sources share one entry.
 const SOURCES: usize = 1024;
 
-/// Refusals that were not logged yet.
+/// The rejections that have not been logged yet, by source.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals {
     sources: HashMap<Option<IpAddr>, Silence>,
 }
 
-/// After a line about a source.
+/// The rejections suppressed since the last log line about a source.
 #[derive(Debug)]
 struct Silence {
     since: Instant,
@@ -27,7 +27,7 @@ struct Silence {
 }
 
 impl Refusals {
-    /// Notes a refusal; gives the line for the log, if it is time for one.
+    /// Records a rejection. Returns a log line unless it is suppressed.
     pub(crate) fn note(&mut self, from: IpAddr, reason: &str, now: Instant) -> Option<String> {
         let is_known = self.sources.contains_key(&Some(from));
         let source = (is_known || self.sources.len() < SOURCES).then_some(from);
@@ -41,8 +41,8 @@ impl Refusals {
         Some(format!("cluster connection from {} refused: {reason}", name(source)))
     }
 
-    /// Lines about sources that were refused again since their last line. Sources that were not are
-    /// forgotten: the next refusal is logged at once.
+    /// Returns summary lines for sources that were rejected again since their last line. Other
+    /// sources are forgotten, so their next rejection is logged immediately.
     pub(crate) fn sum_up(&mut self, now: Instant) -> Vec<String> {
         let mut lines = Vec::new();
         self.sources.retain(|source, silence| {
@@ -53,7 +53,8 @@ impl Refusals {
             if count > 0 {
                 let last = std::mem::take(&mut silence.last);
                 lines.push(format!(
-                    "cluster connections from {from} refused {count} more times, lately: {last}"
+                    "cluster connections from {from} refused {count} more times, last reason: \
+                     {last}"
                 ));
             }
             (silence.since, silence.count) = (now, 0);
@@ -74,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_refusal_of_a_source_is_logged_at_once_and_the_rest_are_counted() {
+    fn first_rejection_is_logged_immediately_and_later_ones_are_counted() {
         let (mut refusals, start) = (Refusals::default(), monotonic());
         let [one, two] = ["192.0.2.1", "192.0.2.2"].map(|text| text.parse::<IpAddr>().unwrap());
         let first = refusals.note(one, "no certificate", start).unwrap();
@@ -86,10 +87,10 @@ mod tests {
         assert!(refusals.sum_up(start + PERIOD / 2).is_empty());
         assert_eq!(
             refusals.sum_up(start + PERIOD),
-            ["cluster connections from 192.0.2.1 refused 500 more times, lately: no handshake in \
-              time"]
+            ["cluster connections from 192.0.2.1 refused 500 more times, last reason: no \
+                 handshake in time"]
         );
-        // One that goes on is summed up; one that has stopped is forgotten.
+        // A source that keeps failing is summarised, and one that has stopped is forgotten.
         assert!(refusals.note(two, "no certificate", start + PERIOD).is_some());
         assert!(refusals.note(one, "no certificate", start + PERIOD).is_none());
         assert_eq!(refusals.sum_up(start + PERIOD * 2).len(), 1);
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn sources_beyond_the_bound_are_one() {
+    fn sources_beyond_the_limit_share_one_entry() {
         let (mut refusals, now) = (Refusals::default(), monotonic());
         let lines = (0..SOURCES as u32 + 100)
             .filter_map(|n| refusals.note(IpAddr::from(n.to_be_bytes()), "no certificate", now));

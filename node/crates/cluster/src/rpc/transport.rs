@@ -1,9 +1,9 @@
-//! Connections to the other nodes of the cluster.
+//! The cluster transport: connections to the other nodes.
 //!
-//! Every node has two connections to every other one: one for control, log entries and commands,
-//! and one for what is long, so that a snapshot does not hold up a heartbeat. Connections are made
-//! when they are needed and made again when they break. One that breaks is the first sign that a
-//! node has died: the system closes what a process leaves behind at once.
+//! Each node has two connections to every other node: one for control messages, log entries and
+//! commands, and one for bulk data, so that a snapshot cannot delay a heartbeat. Connections are
+//! made on demand and remade when they break. A broken connection is the first sign that a node has
+//! failed, because the operating system closes a dead process's sockets immediately.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -21,11 +21,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::{Channel, Endpoint, Uri};
 use tracing::{info, warn};
 
-/// A connection that takes longer to make has failed.
+/// Timeout for establishing a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A node that does not answer a ping is gone.
+/// Interval and timeout of HTTP/2 keep-alive pings.
 const KEEPALIVE: Duration = Duration::from_secs(2);
-/// Bytes that one call, and that all calls of a connection, may have on their way.
+/// HTTP/2 flow control windows, per call and per connection.
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 
@@ -35,11 +35,11 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for T {}
 
 /// Makes connections to other nodes.
 pub trait Dial: Send + Sync + 'static {
-    /// Connects to `HOST:PORT`, where `node` is expected: anybody else is an error.
+    /// Connects to `HOST:PORT`. Fails if the server there is not `node`.
     fn dial(&self, node: NodeId, address: String) -> BoxFuture<'static, io::Result<Box<dyn Io>>>;
 }
 
-/// Nodes to which the connection for control has broken, and none was made since.
+/// The nodes whose control connection has broken and has not been re-established.
 type Lost = Arc<Mutex<HashSet<NodeId>>>;
 
 /// Connections to all nodes.
@@ -63,7 +63,7 @@ enum Purpose {
 }
 
 impl Transport {
-    /// Knows nobody yet.
+    /// Creates a transport that knows no node addresses yet.
     #[must_use]
     pub fn new(dial: Arc<dyn Dial>) -> Arc<Self> {
         Arc::new(Self { dial, known: Mutex::default(), lost: Lost::default() })
@@ -75,7 +75,7 @@ impl Transport {
             return Err(format!("{node} is not known"));
         };
         let channel = known.channels.entry((node, purpose)).or_insert_with(|| {
-            // The other one may not be made again for days.
+            // Track only the control connection: the bulk connection may not be remade for days.
             let lost = (purpose == Purpose::Control).then(|| Arc::clone(&self.lost));
             connect_lazily(Arc::clone(&self.dial), node, address, lost)
         });
@@ -94,7 +94,8 @@ impl Peers for Transport {
 
     fn learn(&self, addresses: &BTreeMap<NodeId, String>) {
         if addresses.is_empty() {
-            // A new member goes on with those that it was told of when it joined.
+            // A new member has no membership yet, so keep the addresses that it received when it
+            // joined.
             return;
         }
         let mut known = self.known.lock();
@@ -116,7 +117,8 @@ impl Peers for Transport {
     }
 }
 
-/// A connection that tells when the other side ends it, if somebody wants to know.
+/// A connection wrapper that adds the node to `lost`, if set, when the other side closes the
+/// connection.
 struct Noted {
     io: Box<dyn Io>,
     node: NodeId,
@@ -137,7 +139,7 @@ impl AsyncRead for Noted {
             Poll::Ready(Err(_)) => true,
         };
         if ended && self.lost.as_ref().is_some_and(|lost| lost.lock().insert(self.node)) {
-            warn!("{} does not answer any more: it has stopped, or is cut off", self.node);
+            warn!("lost the connection to {}: it has stopped or is unreachable", self.node);
         }
         read
     }
@@ -179,16 +181,18 @@ fn connect_lazily(
     address: String,
     lost: Option<Lost>,
 ) -> Channel {
-    // The address is the dialer's; the URI is only what HTTP/2 wants to see.
+    // The connector ignores the URI, which only exists because HTTP/2 requires one, and dials
+    // `address`.
     let connector = tower::service_fn(move |_: Uri| {
         let (dialing, lost) = (dial.dial(node, address.clone()), lost.clone());
         async move {
-            // Were it the endpoint's limit, nobody could tell that the node has heard of no call.
+            // Apply the timeout here and not on the endpoint, so that callers can tell that the
+            // node never received the call.
             let io = tokio::time::timeout(CONNECT_TIMEOUT, dialing)
                 .await
                 .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "it does not answer"))??;
             if lost.as_ref().is_some_and(|lost| lost.lock().remove(&node)) {
-                info!("{node} answers again");
+                info!("reconnected to {node}");
             }
             Ok::<_, io::Error>(TokioIo::new(Noted { io, node, lost }))
         }
@@ -211,7 +215,7 @@ mod tests {
 
     use super::*;
 
-    /// A node that ends each connection when it hears something.
+    /// Simulates a node that closes each connection as soon as it receives data.
     struct Ending;
 
     impl Dial for Ending {
@@ -222,7 +226,7 @@ mod tests {
         }
     }
 
-    /// A machine that is switched off.
+    /// Simulates a machine that is powered off.
     struct Silent;
 
     impl Dial for Silent {
@@ -231,7 +235,7 @@ mod tests {
         }
     }
 
-    /// One on which no node runs.
+    /// Simulates a machine on which no node is running.
     struct Refusing;
 
     impl Dial for Refusing {
@@ -241,7 +245,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_who_is_connected_to_may_have_heard_of_a_call() {
+    async fn call_counts_as_not_received_only_if_connecting_failed() {
         let node = NodeId(2);
         let dials: [(Arc<dyn Dial>, bool); 3] =
             [(Arc::new(Silent), true), (Arc::new(Refusing), true), (Arc::new(Ending), false)];
@@ -255,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_connection_for_control_tells_of_a_death() {
+    async fn only_the_control_connection_detects_a_lost_node() {
         let (transport, node) = (Transport::new(Arc::new(Ending)), NodeId(2));
         transport.learn(&[(node, "there:1".to_owned())].into());
         for (channel, expected) in [(transport.bulk(node), false), (transport.channel(node), true)]

@@ -1,4 +1,4 @@
-//! Who gets a connection and who does not, over real sockets.
+//! Tests of connection authentication on the cluster listener, over real sockets.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -35,7 +35,7 @@ use crate::rpc::transport::{Dial as _, Io};
 const PATIENCE: Duration = Duration::from_secs(20);
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// Credentials of a node in a directory of their own.
+/// A node's credentials in a temporary spool directory.
 struct Own {
     credentials: Arc<Credentials>,
     spool: TempDir,
@@ -62,7 +62,7 @@ fn own(identity: &Identity, node: u64) -> Own {
     Own { credentials, spool }
 }
 
-/// A listener of node 1 of a cluster with members 1 and 2.
+/// The listener of node 1 in a cluster with members 1 and 2.
 struct Fixture {
     identity: Identity,
     one: Own,
@@ -98,7 +98,7 @@ impl Fixture {
         dial.dial(NodeId(node), self.address.to_string()).await
     }
 
-    /// A client with this certificate, or with none.
+    /// Connects as a client with this certificate, or without one.
     async fn client(&self, pair: Option<&Pair>) -> std::io::Result<TlsStream<TcpStream>> {
         let mut roots = RootCertStore::empty();
         let pem = self.identity.authority_certificate_pem.as_bytes();
@@ -122,8 +122,9 @@ impl Fixture {
         TlsConnector::from(Arc::new(config)).connect(name, tcp).await
     }
 
-    /// Why a client is turned away. In TLS 1.3 it is ready before the server has judged its
-    /// certificate, and hears of it when it reads.
+    /// Returns the error with which a client is rejected. In TLS 1.3 the client completes its
+    /// handshake before the server has verified its certificate, so it sees the error on its first
+    /// read.
     async fn refusal(&self, pair: Option<&Pair>) -> String {
         let mut stream = self.client(pair).await.unwrap();
         let heard = tokio::time::timeout(PATIENCE, stream.read_u8()).await;
@@ -142,7 +143,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn members_and_operators_get_in_and_are_known() {
+async fn members_and_operators_are_accepted_and_identified() {
     let mut fixture = Fixture::start().await;
     let two = own(&fixture.identity, 2);
     let mut there = fixture.dial(&two, 1).await.unwrap();
@@ -166,7 +167,7 @@ async fn members_and_operators_get_in_and_are_known() {
 }
 
 #[tokio::test]
-async fn everybody_else_is_refused() {
+async fn missing_expired_and_foreign_certificates_are_rejected() {
     let fixture = Fixture::start().await;
     let now = Timestamp::now();
     assert!(fixture.refusal(None).await.contains("CertificateRequired"));
@@ -186,7 +187,7 @@ async fn everybody_else_is_refused() {
 }
 
 #[tokio::test]
-async fn a_node_that_was_removed_is_told_so_and_is_no_member() {
+async fn removed_node_is_identified_as_removed() {
     let mut fixture = Fixture::start().await;
     fixture.cluster.send_replace(cluster(&[1]));
     let removed = fixture.node(2, Timestamp::now());
@@ -195,7 +196,7 @@ async fn a_node_that_was_removed_is_told_so_and_is_no_member() {
 }
 
 #[tokio::test]
-async fn revoked_credentials_let_nobody_in_and_cut_who_is_there() {
+async fn revocation_rejects_new_connections_and_closes_existing_ones() {
     let mut fixture = Fixture::start().await;
     let now = Timestamp::now();
     let [old, new] =
@@ -216,14 +217,14 @@ async fn revoked_credentials_let_nobody_in_and_cut_who_is_there() {
     let cut = tokio::time::timeout(PATIENCE, here.read(&mut [0; 4])).await.unwrap();
     assert_eq!(cut.unwrap_err().kind(), std::io::ErrorKind::ConnectionAborted);
     fixture.refusal(Some(&old)).await;
-    // Others of the same operator are as good as before.
+    // Other certificates of the same operator remain valid.
     let _there = fixture.client(Some(&new)).await.unwrap();
     let anna = Peer::Operator { name: "anna".to_owned(), role: Role::Admin };
     assert_eq!(fixture.next().await.connect_info(), Caller::Known(anna));
 }
 
 #[tokio::test]
-async fn a_node_takes_nobody_but_the_one_it_means() {
+async fn dialing_verifies_the_identity_of_the_target_node() {
     let fixture = Fixture::start().await;
     let two = own(&fixture.identity, 2);
     let wrong = fixture.dial(&two, 3).await.err().unwrap();
@@ -234,19 +235,19 @@ async fn a_node_takes_nobody_but_the_one_it_means() {
 }
 
 #[tokio::test]
-async fn the_connection_of_a_member_ends_with_its_membership() {
+async fn connection_closes_when_its_member_is_removed() {
     let mut fixture = Fixture::start().await;
     let two = own(&fixture.identity, 2);
     let _there = fixture.dial(&two, 1).await.unwrap();
     let mut here = fixture.next().await;
     let reading = tokio::spawn(async move { here.read_u8().await });
     fixture.cluster.send_replace(cluster(&[1]));
-    let ended = tokio::time::timeout(PATIENCE, reading).await.expect("an end").unwrap();
+    let ended = tokio::time::timeout(PATIENCE, reading).await.expect("the connection is closed").unwrap();
     assert_eq!(ended.unwrap_err().kind(), std::io::ErrorKind::ConnectionAborted);
 }
 
 #[tokio::test]
-async fn renewed_credentials_serve_new_connections_and_spare_the_old() {
+async fn renewed_certificate_serves_new_connections_and_keeps_existing_ones() {
     let mut fixture = Fixture::start().await;
     let two = own(&fixture.identity, 2);
     let mut old_there = fixture.dial(&two, 1).await.unwrap();
@@ -264,7 +265,7 @@ async fn renewed_credentials_serve_new_connections_and_spare_the_old() {
     assert_eq!(old_here.read_u8().await.unwrap(), b'x');
 }
 
-/// The same cluster after its next authority has taken over.
+/// Returns the cluster's identity after the switch to its next CA.
 fn switched(identity: &Identity) -> Identity {
     let next = identity.other.clone().unwrap();
     let former = OtherAuthority {
@@ -281,7 +282,7 @@ fn switched(identity: &Identity) -> Identity {
 }
 
 #[tokio::test]
-async fn an_authority_is_replaced_without_a_gap() {
+async fn ca_rotation_does_not_interrupt_connectivity() {
     let mut fixture = Fixture::start().await;
     let now = Timestamp::now();
     let old = fixture.identity.clone();
@@ -294,14 +295,14 @@ async fn an_authority_is_replaced_without_a_gap() {
     let renew = |own: &Own, node, identity: &Identity| {
         renewal::renew(&own.credentials, card(identity, node), identity, now).unwrap();
     };
-    // One node is always a step ahead of the other.
+    // Go through the stages of the rotation, with node 1 up to one stage ahead of node 2.
     for (ones, twos) in [(&both, &old), (&both, &both), (&new, &both), (&new, &new), (&alone, &new)]
     {
         renew(&fixture.one, 1, ones);
         renew(&two, 2, twos);
         let _there = fixture.dial(&two, 1).await.unwrap();
         assert_eq!(fixture.next().await.connect_info(), Caller::Known(Peer::Node(NodeId(2))));
-        // She knows nothing but the old authority.
+        // The operator's client trusts only the old CA.
         let hers = fixture.client(Some(&anna)).await;
         if ones.other.is_some() {
             hers.unwrap();
@@ -313,7 +314,7 @@ async fn an_authority_is_replaced_without_a_gap() {
 }
 
 #[tokio::test]
-async fn a_spool_joins_one_cluster() {
+async fn spool_can_join_only_one_cluster() {
     let identity = ca::found(Timestamp::now()).unwrap();
     let fingerprint = Authority::of(&identity).unwrap().fingerprint();
     let token = JoinToken::generate(fingerprint, Timestamp::now() + DAY);
@@ -334,7 +335,7 @@ async fn a_spool_joins_one_cluster() {
 }
 
 #[tokio::test]
-async fn a_node_that_joins_knows_the_cluster_by_its_token() {
+async fn joining_node_authenticates_the_cluster_by_its_token() {
     let fixture = Fixture::start().await;
     let spool = tempfile::tempdir().unwrap();
     let credentials = Credentials::open(spool.path()).unwrap();
@@ -356,12 +357,12 @@ async fn a_node_that_joins_knows_the_cluster_by_its_token() {
     };
     let foreign = JoinToken::generate([7; 32], Timestamp::now() + DAY);
     let refused = join(&foreign).await;
-    assert!(refused.contains("the token is of another cluster"), "{refused}");
+    assert!(refused.contains("the token belongs to another cluster"), "{refused}");
     let expired = JoinToken::generate(fixture.authority().fingerprint(), Timestamp(1));
     let refused = join(&expired).await;
     assert!(refused.starts_with("the token expired at 1970"), "{refused}");
     assert!(credentials.loaded().is_none());
-    // Whoever was interrupted comes again with the same key.
+    // A node whose join was interrupted retries with the same key.
     let key = credentials.joining_key().unwrap().public();
     let again = Credentials::open(spool.path()).unwrap();
     assert_eq!(again.joining_key().unwrap().public(), key);

@@ -1,4 +1,4 @@
-//! Nodes of a cluster that lose a body, recent entries or their whole store.
+//! Repair tests: cluster nodes that lose a message body, recent log entries or their whole store.
 
 use std::fs;
 use std::path::Path;
@@ -60,7 +60,7 @@ async fn damage_body(world: &mut World, node: NodeId, id: u128) {
 async fn a_lost_store_is_rebuilt_and_can_then_replace_another_node() {
     let mut world = World::of(3, 1).await;
     let at = submit(&world, NodeId(1), 1).await;
-    // The log of the first node begins with a membership in which it is the only voter.
+    // The first node's log starts with a membership in which it is the only voter.
     world.kill(NodeId(1)).await;
     rebuild::begin(&world.store(NodeId(1))).unwrap();
     world.start(NodeId(1)).await;
@@ -74,7 +74,7 @@ async fn a_lost_store_is_rebuilt_and_can_then_replace_another_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rebuilt_node_does_not_elect_a_replica_that_lacks_what_it_acknowledged() {
+async fn rebuilt_node_does_not_vote_for_a_replica_missing_acknowledged_entries() {
     let mut world = World::of(3, 1).await;
     let [leader, forgetful, behind] = roles(&world);
     world.kill(behind).await;
@@ -84,19 +84,19 @@ async fn a_rebuilt_node_does_not_elect_a_replica_that_lacks_what_it_acknowledged
     rebuild::begin(&world.store(forgetful)).unwrap();
     world.start(forgetful).await;
     world.start(behind).await;
-    // Several election timeouts.
+    // Wait for several election timeouts.
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(world.leader(GROUP), None);
     world.start(leader).await;
     let has_it = |node: &NodeId| world.figures(*node, GROUP).applied >= at.index;
-    world.until("all have the message", || world.ids().iter().all(has_it)).await;
+    world.until("all nodes have the message", || world.ids().iter().all(has_it)).await;
     for node in world.ids() {
         assert_eq!(world.queue(node).body(at).await, Some(text(1)), "on {node}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_comes_back_with_an_old_disk_is_filled_again() {
+async fn follower_restored_from_an_old_disk_catches_up() {
     let mut world = World::of(3, 1).await;
     let [leader, follower, _] = roles(&world);
     let (store, old) = (world.store(follower), world.store(follower).with_extension("copy"));
@@ -114,7 +114,7 @@ async fn a_follower_that_comes_back_with_an_old_disk_is_filled_again() {
     fs::rename(&old, &store).unwrap();
     world.start(follower).await;
     world
-        .until("it has the message again", || world.figures(follower, GROUP).applied >= at.index)
+        .until("the follower has the message again", || world.figures(follower, GROUP).applied >= at.index)
         .await;
     assert_eq!(world.queue(follower).body(at).await, Some(text(1)));
 }
@@ -124,7 +124,7 @@ async fn the_scrub_replaces_a_damaged_body_with_that_of_a_peer() {
     let mut world = World::of(3, 1).await;
     let [leader, follower, _] = roles(&world);
     let at = submit(&world, leader, 1).await;
-    world.until("it is applied", || world.figures(follower, GROUP).applied >= at.index).await;
+    world.until("the follower has applied the entry", || world.figures(follower, GROUP).applied >= at.index).await;
     damage_body(&mut world, follower, 1).await;
     world.start(follower).await;
     let is_repaired = || repairs(&world, follower) == [(FileKind::Blob, Repair::Done)];
@@ -134,12 +134,12 @@ async fn the_scrub_replaces_a_damaged_body_with_that_of_a_peer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_body_is_not_given_up_while_a_replica_that_may_have_it_is_down() {
+async fn body_is_not_declared_lost_while_a_replica_that_may_have_it_is_down() {
     let mut world = World::of(3, 1).await;
     let [first, second, intact] = roles(&world);
     let at = submit(&world, first, 1).await;
     let has_it = |node: &NodeId| world.figures(*node, GROUP).applied >= at.index;
-    world.until("all have the message", || world.ids().iter().all(has_it)).await;
+    world.until("all nodes have the message", || world.ids().iter().all(has_it)).await;
     world.kill(intact).await;
     for node in [first, second] {
         damage_body(&mut world, node, 1).await;

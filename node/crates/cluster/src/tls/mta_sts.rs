@@ -1,9 +1,10 @@
-//! MTA-STS policies of the domains that mail goes to: found, fetched, kept by all nodes together.
+//! The cluster-wide MTA-STS policy cache: discovers, fetches and stores the policies of recipient
+//! domains.
 //!
-//! A policy that is kept holds until its `max_age` is over, whatever DNS and the web server say in
-//! the meantime (RFC 8461 3.3): only a newer policy takes its place. Whichever node needs one first
-//! fetches it; the leader of the meta group fetches those anew whose time is half over, so that
-//! nobody who can block a fetch once gets rid of a policy.
+//! A cached policy applies until its `max_age` expires, regardless of what DNS and the web server
+//! say in the meantime (RFC 8461 3.3); only a newer policy replaces it. The first node that needs a
+//! policy fetches it. The leader of the meta group refreshes policies halfway through their
+//! lifetime, so that an attacker cannot remove one by blocking a single fetch.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -31,45 +32,46 @@ use tokio::sync::Semaphore;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::{debug, info, warn};
 
-/// Until DNS has said whether there is a policy.
+/// Timeout for the DNS lookup of a domain's MTA-STS record.
 const RECORD_MAX: Duration = Duration::from_secs(10);
-/// The same where a policy is known, which holds then.
+/// The shorter DNS timeout for a domain with a cached policy, which applies if the lookup times
+/// out.
 const RECORD_KNOWN_MAX: Duration = Duration::from_secs(2);
-/// A fetch that failed is not repeated before.
+/// How long a failed fetch is cached before it is retried.
 const FAILED_FOR: Duration = Duration::from_secs(300);
-/// Domains whose fetches failed that are remembered; for more, fetches are repeated.
+/// Maximum number of cached failures. Fetches for further domains are retried without delay.
 const FAILED_MAX: usize = 10_000;
-/// Fetches at the same time; whoever comes then waits.
+/// Maximum number of concurrent fetches; further ones wait.
 const FETCHES: usize = 32;
-/// Domains that are being fetched or wait for it; for more there is no answer now.
+/// Maximum number of domains with a running or waiting fetch. Further lookups fail immediately.
 const FETCHING_MAX: usize = 4096;
-/// Until what was proposed is seen here.
+/// Timeout for a proposed policy to appear in this node's replica.
 const KEPT_MAX: Duration = Duration::from_secs(5);
-/// Between looks for policies to be fetched anew.
+/// How often to check for policies that are due for a refresh.
 const RENEW_EVERY: Duration = Duration::from_secs(60);
-/// A policy that could not be fetched anew is tried again after this time.
+/// Retry interval after a failed refresh.
 const RENEW_AGAIN: Duration = Duration::from_secs(3600);
-/// Policies fetched anew at the same time.
+/// Maximum number of concurrent refreshes.
 const RENEWALS: usize = 8;
 
 type Fetched = Result<Arc<Policy>, FetchFault>;
 type Fetching = Shared<BoxFuture<'static, Fetched>>;
 
-/// What it is given.
+/// The dependencies of the MTA-STS policy cache.
 pub struct Surroundings {
-    /// Where policies are kept.
+    /// The meta group, which stores the policies.
     pub meta: Arc<dyn Meta>,
-    /// The resolver.
+    /// The DNS resolver.
     pub dns: Arc<dyn Resolve>,
-    /// Asks web servers.
+    /// The HTTPS client.
     pub web: Arc<Web>,
     /// The running configuration.
     pub config: Arc<ArcSwap<Config>>,
-    /// Where fetches run.
+    /// The runtime on which fetches run.
     pub runtime: Handle,
 }
 
-/// The policies as this node sees them.
+/// This node's view of the MTA-STS policy cache.
 pub struct Policies {
     around: Surroundings,
     fetching: Arc<Mutex<HashMap<String, Fetching>>>,
@@ -78,7 +80,7 @@ pub struct Policies {
 }
 
 impl Policies {
-    /// Knows what the meta group knows.
+    /// Creates the cache on top of the policies stored in the meta group.
     #[must_use]
     pub fn new(around: Surroundings) -> Arc<Self> {
         Arc::new(Self {
@@ -89,7 +91,7 @@ impl Policies {
         })
     }
 
-    /// What is kept of a domain.
+    /// The stored policy of a domain, even if it has expired.
     #[must_use]
     pub fn kept(&self, domain: &str) -> Option<StsPolicy> {
         self.around.meta.cluster().borrow().sts_policies.get(domain).cloned()
@@ -100,13 +102,13 @@ impl Policies {
         match Policy::parse(&kept.text) {
             Ok(policy) => Some(Arc::new(policy.with_id(&kept.id))),
             Err(fault) => {
-                warn!("the MTA-STS policy kept for {domain} cannot be read: {fault}");
+                warn!("cannot parse the cached MTA-STS policy of {domain}: {fault}");
                 None
             }
         }
     }
 
-    /// What DNS announces; none when it did not answer.
+    /// Looks up the domain's MTA-STS record. Returns `None` if DNS did not respond.
     async fn announced(&self, domain: &str, most: Duration) -> Option<Announced> {
         use convoy_dns::DnsError;
         let asking = self.around.dns.texts(format!("_mta-sts.{domain}"));
@@ -124,7 +126,7 @@ impl Policies {
         let known = self.known(domain);
         let most = if known.is_some() { RECORD_KNOWN_MAX } else { RECORD_MAX };
         let announced = self.announced(domain, most).await;
-        // Somebody else's fetch may have ended meanwhile.
+        // Check the cache again: a concurrent fetch may have finished in the meantime.
         match (announced, known.or_else(|| self.known(domain))) {
             (Some(Announced::Version(id)), Some(known)) if known.id == id => {
                 StsAnswer::Policy(known)
@@ -142,7 +144,7 @@ impl Policies {
         }
     }
 
-    /// Fetches a version, unless that failed lately; one fetch serves all who wait for it.
+    /// Fetches a policy version, unless that failed recently. Concurrent callers share one fetch.
     async fn fetched(&self, domain: &str, id: String) -> Fetched {
         if let Some((until, fault)) = self.failed.lock().get(domain)
             && monotonic() < *until
@@ -154,7 +156,7 @@ impl Policies {
             return Err(FetchFault { result: ResultType::StsPolicyFetchError, detail });
         };
         let fetched = fetching.await;
-        // A fetch that ended abnormally is still there.
+        // A fetch task that ended abnormally has not removed its own entry.
         self.fetching.lock().remove(domain);
         self.note(domain, &fetched);
         fetched
@@ -185,7 +187,7 @@ impl Policies {
         }
         let work = self.work(domain.to_owned(), id);
         let (all, name) = (Arc::clone(&self.fetching), domain.to_owned());
-        // On its own: whoever asked may go away, the last one, too.
+        // Run the fetch as its own task, so that it completes even if all callers go away.
         let task = self.around.runtime.spawn(async move {
             let fetched = work.await;
             all.lock().remove(&name);
@@ -200,7 +202,7 @@ impl Policies {
         Some(shared)
     }
 
-    /// Fetches and keeps.
+    /// Fetches a policy and stores it in the meta group.
     fn work(&self, domain: String, id: String) -> impl Future<Output = Fetched> + use<> {
         let (web, meta) = (Arc::clone(&self.around.web), Arc::clone(&self.around.meta));
         let (config, permits) = (self.around.config.load_full(), Arc::clone(&self.permits));
@@ -214,7 +216,7 @@ impl Policies {
                 Ok(policy) => {
                     keep(meta.as_ref(), &domain, &policy).await;
                     let (mode, age) = (policy.mode, policy.max_age.as_secs());
-                    info!("MTA-STS policy of {domain}: {mode}, id {id}, good for {age} seconds");
+                    info!("MTA-STS policy of {domain}: {mode}, id {id}, valid for {age} seconds");
                     Ok(Arc::new(policy))
                 }
                 Err(fault) => {
@@ -225,10 +227,12 @@ impl Policies {
         }
     }
 
-    /// Fetches the policy of a domain now, whatever is known of it. None when it has none.
+    /// Fetches a domain's policy now, bypassing the cache. Returns `None` if the domain has no
+    /// policy.
     ///
     /// # Errors
-    /// When it cannot be fetched.
+    ///
+    /// Fails if the policy cannot be fetched.
     pub async fn refresh(&self, domain: &str) -> Result<Option<Arc<Policy>>, FetchFault> {
         match self.announced(domain, RECORD_MAX).await {
             Some(Announced::Version(id)) => {
@@ -243,7 +247,7 @@ impl Policies {
         }
     }
 
-    /// Fetches policies anew as long as this node leads the meta group. Runs until aborted.
+    /// Refreshes cached policies whenever this node leads the meta group. Runs until aborted.
     pub async fn renew(self: Arc<Self>) {
         let mut tick = interval(RENEW_EVERY);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -280,7 +284,7 @@ fn is_half_over(kept: &StsPolicy, now: Timestamp) -> bool {
         && kept.expires_at.since(now) <= kept.expires_at.since(kept.fetched_at) / 2
 }
 
-/// A policy that was fetched just now, as it is kept.
+/// Converts a freshly fetched policy to its stored form.
 #[must_use]
 pub fn as_kept(domain: &str, policy: &Policy) -> StsPolicy {
     let now = Timestamp::now();
@@ -293,7 +297,7 @@ pub fn as_kept(domain: &str, policy: &Policy) -> StsPolicy {
     }
 }
 
-/// Lets all nodes know, and waits until this one does.
+/// Stores a policy in the meta group, and waits until this node's replica has it.
 async fn keep(meta: &dyn Meta, domain: &str, policy: &Policy) {
     let kept = as_kept(domain, policy);
     if policy.max_age.is_zero() {
@@ -301,7 +305,7 @@ async fn keep(meta: &dyn Meta, domain: &str, policy: &Policy) {
     }
     let keeping = async {
         if let Err(error) = meta.change(Change::sts_policies(std::slice::from_ref(&kept))).await {
-            debug!("the MTA-STS policy of {domain} is not kept: {error}");
+            debug!("cannot store the MTA-STS policy of {domain}: {error}");
             return;
         }
         let mut cluster = meta.cluster();
@@ -312,7 +316,7 @@ async fn keep(meta: &dyn Meta, domain: &str, policy: &Policy) {
         let _gone = shown.await;
     };
     if timeout(KEPT_MAX, keeping).await.is_err() {
-        debug!("the MTA-STS policy of {domain} may not be kept");
+        debug!("timed out storing the MTA-STS policy of {domain}, it may not be cached");
     }
 }
 

@@ -1,5 +1,5 @@
-//! Secrets of session tickets: the node that leads the meta group makes them, and replaces them
-//! every week. They are part of the replicated state, so every node has the same ones.
+//! Rotation of TLS session ticket secrets. The leader of the meta group generates a new secret
+//! every week. Secrets are part of the replicated state, so all nodes have the same ones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,20 +12,20 @@ use tracing::{debug, info};
 
 /// How long a secret is used.
 const LIFE: Duration = Duration::from_secs(7 * 86_400);
-/// A secret is known so long before it is used, so that all nodes have it by then.
+/// A secret is published this long before its first use, so that all nodes have it in time.
 const AHEAD: Duration = Duration::from_secs(6 * 3600);
-/// Between looks; the first secret is not waited for as long.
+/// Interval between checks. The shorter one applies until the first secret exists.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 const FIRST_LOOKS: Duration = Duration::from_millis(250);
-/// A proposal that takes longer is made again later.
+/// Timeout for a proposal, which is then retried later.
 const STEP: Duration = Duration::from_secs(10);
 
-/// Keeps the secrets fresh for as long as the node runs.
+/// Rotates the secrets for as long as the node runs.
 pub async fn run(meta: Arc<dyn Meta>) {
     let mut cluster = meta.cluster();
     loop {
         let newest = cluster.borrow_and_update().ticket_secrets.last().map(|secret| secret.from);
-        // Also where another node leads: it tells the log of a clock that is wrong.
+        // Call this on followers too, because it logs a warning if the clock is wrong.
         let now = meta.now();
         let leads = meta.leader(GroupId::META) == Some(meta.me());
         if leads && let Some(from) = due(now, newest) {
@@ -39,21 +39,22 @@ pub async fn run(meta: Arc<dyn Meta>) {
     }
 }
 
-/// A secret that is refused or lost is made again at the next look: nothing was said of it.
+/// Proposes a new secret. If the proposal is rejected or lost, the next check generates another;
+/// the secret has not been used anywhere.
 async fn propose(meta: &dyn Meta, from: Timestamp) {
     let secret = TicketSecret { secret: rand::random(), from };
     let changing = meta.change(Change::add_ticket_secret(&secret));
     match tokio::time::timeout(STEP, changing).await {
         Ok(Ok(Changed::Done | Changed::Number(_))) => {
-            info!("session tickets have a new secret, used from {from}");
+            info!("generated a new session ticket secret, in use from {from}");
         }
-        Ok(Ok(Changed::Refused)) => debug!("another node was quicker with a ticket secret"),
-        Ok(Err(error)) => debug!("no new ticket secret: {error}"),
-        Err(_) => debug!("no new ticket secret in time"),
+        Ok(Ok(Changed::Refused)) => debug!("another node has already added a session ticket secret"),
+        Ok(Err(error)) => debug!("cannot add a session ticket secret: {error}"),
+        Err(_) => debug!("timed out adding a session ticket secret"),
     }
 }
 
-/// From when a new secret is to be used, if it is time to make one.
+/// If a new secret is due, returns the time from which it will be used.
 fn due(now: Timestamp, newest: Option<Timestamp>) -> Option<Timestamp> {
     match newest {
         None => Some(now),
@@ -67,20 +68,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_replaced_weekly_and_made_some_hours_ahead() {
+    fn secret_is_rotated_weekly_and_published_hours_in_advance() {
         let start = Timestamp(1_800_000_000_000);
         let hours = |hours: u64| start + Duration::from_secs(hours * 3600);
-        assert_eq!(due(start, None), Some(start), "the first one is needed at once");
+        assert_eq!(due(start, None), Some(start), "the first secret is used immediately");
         for (now, next) in [
             (0, None),
             (7 * 24 - 7, None),
             (7 * 24 - 6, Some(7 * 24)),
-            // Nobody led at the right time: the others get their hours all the same.
+            // If there was no leader at the due time, the nodes still get the full lead time.
             (7 * 24 - 2, Some(7 * 24 + 4)),
             (30 * 24, Some(30 * 24 + 6)),
         ] {
             assert_eq!(due(hours(now), Some(start)), next.map(hours), "after {now} h");
         }
-        assert_eq!(due(hours(7 * 24 - 6), Some(hours(7 * 24))), None, "it is made once");
+        assert_eq!(due(hours(7 * 24 - 6), Some(hours(7 * 24))), None, "the next secret is generated only once");
     }
 }

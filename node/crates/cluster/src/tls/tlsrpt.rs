@@ -1,13 +1,15 @@
-//! TLS reports (RFC 8460): what all nodes count of encryption, told to the domains once a day.
+//! SMTP TLS reporting (TLSRPT, RFC 8460): all nodes count TLS successes and failures, and each
+//! recipient domain gets a daily report.
 //!
-//! - `counter`: what this node counts, handed to the meta group every few seconds.
-//! - `writer`: a day's counts as a report.
-//! - `maker`: the leader of the meta group sends the reports of days that are over.
+//! - The counter counts this node's sessions and flushes the counts to the meta group every few
+//!   seconds.
+//! - The builder turns a day's counts into a report.
+//! - The sender runs on the leader of the meta group and sends the reports of completed days.
 
 pub mod builder;
 pub mod counter;
 pub mod sender;
 mod transport;
 
-/// Between two tellings of what was counted: what a crash loses at most.
+/// Interval between flushes of the counts to the meta group. A crash loses at most this much.
 pub const TELL_EVERY: std::time::Duration = std::time::Duration::from_secs(5);

@@ -16,7 +16,7 @@ const PARTITIONS: u32 = 3;
 const STEPS: usize = 40;
 const DAY_MS: u64 = 86_400_000;
 
-/// The power does not come back for those who wait.
+/// A retry policy that never retries, because a simulated power failure lasts until the restart.
 struct GiveUp;
 
 impl Patience for GiveUp {
@@ -27,13 +27,13 @@ impl Patience for GiveUp {
     fn recovered(&mut self) {}
 }
 
-/// A replica of the accounting group: what it keeps through a crash, and what it does not.
+/// A replica of the accounting group, with both its durable and its volatile state.
 struct Replica {
     disk: MemoryDisk,
     machine: Collecting<MemoryDisk>,
     state: Memory,
     applied: usize,
-    /// States that a crash may bring back, with the number of entries applied to each.
+    /// The states that a crash may roll back to, each with its number of applied entries.
     past: Vec<(Memory, usize)>,
     random: Xoshiro256PlusPlus,
 }
@@ -57,7 +57,7 @@ impl Replica {
         self.machine.board.standing().marks
     }
 
-    /// Applies what is left of the log. False when the power failed.
+    /// Applies the rest of the log. Returns false if the power failed.
     fn catch_up(&mut self, log: &[wire::Entry]) -> bool {
         while self.applied < log.len() {
             let committed = Committed {
@@ -73,7 +73,7 @@ impl Replica {
             }
             self.machine.written();
             self.applied += 1;
-            // Only now and then the store writes its state.
+            // The store writes its state only occasionally.
             if self.random.random_bool(0.3) {
                 if self.machine.settle().is_err() {
                     return false;
@@ -84,8 +84,8 @@ impl Replica {
         true
     }
 
-    /// Starts again with files as the power left them and a store that lost its last writes. The
-    /// power may fail during the start too.
+    /// Restarts with the files as the power failure left them and with a store that lost its latest
+    /// writes. The power may fail again during startup.
     fn restart(&mut self, random: &mut Xoshiro256PlusPlus) {
         loop {
             self.disk.restart();
@@ -100,13 +100,13 @@ impl Replica {
                 break;
             }
         }
-        // What came through a restart is synced by the next write.
+        // The next write syncs the state that survived the restart, so older states cannot return.
         if random.random_bool(0.5) {
             self.past.drain(..self.past.len() - 1);
         }
     }
 
-    /// The accounting files, without the ledger.
+    /// The accounting files, without the checkpoint.
     fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         let mut files = self.disk.files();
         files.retain(|path, _| !path.starts_with("/state"));
@@ -150,7 +150,7 @@ struct Source {
     group: GroupId,
     next_index: u64,
     rows: Vec<wire::Row>,
-    /// What the sender believes to have sent.
+    /// The position up to which the sender believes it has sent rows.
     sent: OutboxPosition,
 }
 
@@ -174,8 +174,8 @@ impl Source {
         wire::Batch { partition: self.group.0, previous: Some(wire::position_of(previous)), rows }
     }
 
-    /// What a sender may send: the next rows, rows that were sent before (an answer was lost, or
-    /// another sender began), or rows after ones that never arrived.
+    /// Picks a batch that a sender might send: the next rows, rows already sent (after a lost
+    /// response or a change of sender), or rows that follow a batch that never arrived.
     fn batch(&mut self, random: &mut Xoshiro256PlusPlus, mark: OutboxPosition) -> wire::Batch {
         let limit = random.random_range(1..6);
         match random.random_range(0..10) {
@@ -189,7 +189,7 @@ impl Source {
     }
 }
 
-/// Rows that each file must have, by partition and in order.
+/// The rows that a file with these record types must contain, by partition and in order.
 fn expected(sources: &[Source], kinds: &[RecordType]) -> HashMap<String, Vec<String>> {
     let rows_of = |source: &Source| {
         let records = source.rows.iter().filter_map(|row| codec::read_record(&row.record).ok());
@@ -208,7 +208,7 @@ fn found(files: &BTreeMap<PathBuf, Vec<u8>>, stem: &str) -> HashMap<String, Vec<
     let mut rows: HashMap<String, Vec<String>> = HashMap::new();
     for (name, bytes) in named {
         assert!(bytes.starts_with(b"type,rcpt"), "{name} has no header");
-        assert!(bytes.ends_with(b"\r\n"), "{name} ends within a row");
+        assert!(bytes.ends_with(b"\r\n"), "{name} ends in the middle of a row");
         let mut reader = csv::Reader::from_reader(bytes.as_slice());
         for row in reader.records() {
             let rcpt = row.unwrap()[1].to_owned();
@@ -265,14 +265,15 @@ impl World {
     }
 
     fn settle(&mut self) {
-        // What was tried in vain and may be tried later has told nobody that the power failed.
+        // A failed operation that can be retried later returns no error, so also ask the disk
+        // whether the power failed.
         while !self.replica.catch_up(&self.log) || self.replica.disk.is_dark() {
             self.crashes += 1;
             self.replica.restart(&mut self.random);
         }
         self.replica.disk.restart();
         if self.random.random_bool(0.05) {
-            // Killed between two entries.
+            // Simulate a process kill between two entries.
             self.crashes += 1;
             self.replica.restart(&mut self.random);
             self.settle();
@@ -299,7 +300,7 @@ impl World {
         self.propose(entry);
     }
 
-    /// Every sender goes on until the collector has all rows.
+    /// Lets every sender continue until the collector has all rows.
     fn finish(&mut self) {
         for n in 0..self.sources.len() {
             while self.sources[n]
@@ -347,11 +348,11 @@ fn every_row_is_written_once_through_crashes_at_every_step() {
         assert_eq!(files, other.files(), "seed {seed}");
         assert_eq!(world.replica.state, other.state, "seed {seed}");
     }
-    assert!(crashes > SEEDS, "{crashes} crashes are too few to tell");
+    assert!(crashes > SEEDS, "{crashes} crashes are too few for a meaningful test");
 }
 
 #[test]
-fn a_ledger_of_another_log_does_not_hide_rows() {
+fn checkpoint_of_another_log_does_not_suppress_rows() {
     let batch = |index| {
         let mut record = Record::new(RecordType::Delivery, Timestamp(0));
         record.rcpt = format!("a{index}@b");
@@ -367,7 +368,7 @@ fn a_ledger_of_another_log_does_not_hide_rows() {
     };
     let mut replica = Replica::new(1);
     assert!(replica.catch_up(&[entry(1, 1), entry(1, 2), entry(1, 3)]));
-    // The store is wiped, the ledger is not.
+    // Wipe the store but keep the checkpoint.
     replica.state = Memory::default();
     replica.applied = 0;
     replica.machine = machine(&replica.disk);

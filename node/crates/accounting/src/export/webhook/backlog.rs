@@ -1,22 +1,23 @@
-//! Which batch is posted next, and when. Pure.
+//! Retry scheduling for webhook batches: decides which batch is posted next, and when. It does no
+//! I/O.
 
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
 
-/// The pause after a first failure; each further one doubles it.
+/// The backoff after the first failure. It doubles with each further failure.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
-/// No web server is left alone for longer, whatever it says.
+/// Upper limit for a delay that the web server requests with `Retry-After`.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
-/// What an answer says of a batch.
+/// The outcome of a post, derived from the HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It has the batch.
+    /// The server accepted the batch.
     Taken,
-    /// It does not want this batch: others may go before it.
+    /// The server rejected this particular batch; later batches may overtake it.
     Refused,
-    /// It takes none now.
+    /// The server cannot accept any batch at the moment.
     Unable,
 }
 
@@ -31,25 +32,26 @@ impl Verdict {
     }
 }
 
-/// The pause after so many failures in a row.
+/// The backoff after `failures` consecutive failures: at most `longest`, unless the server asked
+/// for more.
 pub(super) fn pause(failures: u32, longest: Duration, asked: Option<Duration>) -> Duration {
     let doubled = FIRST_PAUSE.saturating_mul(1 << failures.saturating_sub(1).min(16));
     doubled.min(longest).max(asked.unwrap_or_default().min(PAUSE_MAX))
 }
 
-/// Batches that wait, the oldest first.
+/// The pending batches, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Backlog(Vec<Waiting>);
 
 #[derive(Clone, Debug)]
 struct Waiting {
     name: String,
-    /// How often it was refused, and until when it waits for that.
+    /// How often the batch was rejected, and when it may be retried.
     refused: Option<(u32, Instant)>,
 }
 
 impl Backlog {
-    /// Takes what there is now; what is known of batches that stay is kept.
+    /// Replaces the list of batches, keeping the retry state of those that remain.
     pub(super) fn replace(&mut self, names: Vec<String>) {
         let mut known = std::mem::take(&mut self.0);
         known.retain(|batch| batch.refused.is_some());
@@ -60,7 +62,7 @@ impl Backlog {
         self.0 = names.into_iter().map(waiting).collect();
     }
 
-    /// The oldest one that may be posted now.
+    /// The oldest batch that may be posted now.
     pub(super) fn next(&self, now: Instant) -> Option<&str> {
         let ready = |batch: &&Waiting| batch.refused.is_none_or(|(_, until)| until <= now);
         self.0.iter().find(ready).map(|batch| batch.name.as_str())
@@ -70,7 +72,7 @@ impl Backlog {
         self.0.retain(|batch| batch.name != name);
     }
 
-    /// Lets others go before this one. Tells for how long.
+    /// Defers a rejected batch, so that others can overtake it. Returns the delay.
     pub(super) fn refuse(&mut self, name: &str, now: Instant, longest: Duration) -> Duration {
         let Some(batch) = self.0.iter_mut().find(|batch| batch.name == name) else {
             return Duration::ZERO;
@@ -81,7 +83,7 @@ impl Backlog {
         pause
     }
 
-    /// Does one wait because it was refused?
+    /// Whether any pending batch has been rejected.
     pub(super) fn has_refused(&self) -> bool {
         self.0.iter().any(|batch| batch.refused.is_some())
     }
@@ -104,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn statuses_say_who_has_to_wait() {
+    fn http_status_determines_the_outcome() {
         for (status, verdict) in [
             (200, Verdict::Taken),
             (202, Verdict::Taken),
@@ -124,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_up_to_the_longest_or_as_the_server_asks() {
+    fn backoff_grows_to_the_maximum_and_honours_retry_after() {
         let pauses = |asked| [1, 2, 3, 7, 99].map(|failures| pause(failures, LONGEST, asked));
         assert_eq!(pauses(None), [5, 10, 20, 300, 300].map(seconds));
         assert_eq!(pauses(Some(seconds(30))), [30, 30, 30, 300, 300].map(seconds));
@@ -133,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_is_refused_lets_others_pass_and_comes_again() {
+    fn rejected_batch_is_overtaken_and_retried_later() {
         let now = monotonic();
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let mut backlog = Backlog::default();
@@ -150,6 +152,6 @@ mod tests {
         assert_eq!(backlog.refuse("a", now, LONGEST), seconds(10));
         backlog.replace(names(&["c"]));
         backlog.replace(names(&["a", "c"]));
-        assert_eq!(backlog.next(now), Some("a"), "another life");
+        assert_eq!(backlog.next(now), Some("a"), "a batch that left the list has lost its retry state");
     }
 }

@@ -1,4 +1,4 @@
-//! The task that posts the batches of one file, one after the other.
+//! The webhook sender: the task that posts the batches of one file sequentially.
 
 use std::io;
 use std::sync::Arc;
@@ -21,11 +21,11 @@ use crate::files::disk::SystemDisk;
 use crate::files::integrity::{self, MISMATCH};
 use crate::wire;
 
-/// How often new batches are looked for.
+/// How often to poll for new batches.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) struct Poster {
-    /// As configured.
+    /// The configured path of the file.
     pub path: String,
     pub longest_pause: Duration,
     pub board: Arc<Board>,
@@ -51,7 +51,7 @@ impl Poster {
             let answer = match self.read(staged, &name).await {
                 Ok(Some(body)) if self.awaits_repair(staged, &name, &body) => {
                     let pause = backlog.refuse(&name, monotonic(), self.longest_pause);
-                    self.failed(&format!("{name} is damaged"), "it waits for its repair", pause);
+                    self.failed(&format!("{name} is damaged"), "the batch is waiting for repair", pause);
                     continue;
                 }
                 Ok(Some(body)) if !body.is_empty() => self.post(&name, body).await,
@@ -68,7 +68,7 @@ impl Poster {
                 Verdict::Taken => self.taken(&name, &mut backlog).await,
                 Verdict::Refused => {
                     let pause = backlog.refuse(&name, monotonic(), self.longest_pause);
-                    self.failed(&answer.text, &format!("{name} waits"), pause);
+                    self.failed(&answer.text, &format!("{name} is deferred"), pause);
                 }
                 Verdict::Unable => {
                     let pause = pause(failures, self.longest_pause, answer.retry_after);
@@ -79,27 +79,26 @@ impl Poster {
         }
     }
 
-    /// Lists the batches when there can be others than before.
+    /// Lists the batches again if their range has changed.
     async fn look(&self, listed: &mut Option<Staged>, backlog: &mut Backlog) {
         let staged = self.staged();
         if staged != *listed {
             match list(staged.clone()).await {
                 Ok(names) => backlog.replace(names),
-                Err(e) => return error!("Error looking for the batches of {}: {e}", self.path),
+                Err(e) => return error!("cannot list the webhook batches of {}: {e}", self.path),
             }
             *listed = staged;
         }
         self.figures.lock().waiting = backlog.len();
     }
 
-    /// Which batches there can be, as the group's log says.
+    /// The range of pending batches according to the group's log.
     fn staged(&self) -> Option<Staged> {
         let files = self.board.standing().files;
         files.into_iter().find(|file| file.target == self.path).and_then(|file| file.staged)
     }
 
-    /// The content of a batch. None when there is nothing to post: `delete-after`, or the operator,
-    /// was faster.
+    /// Reads a batch. Returns `None` if `delete-after` or the operator has already removed it.
     async fn read(&self, staged: &Staged, name: &str) -> Result<Option<Bytes>, String> {
         let path = staged.directory().join(name);
         let read = spawn_blocking(move || std::fs::read(path)).await;
@@ -110,8 +109,9 @@ impl Poster {
         }
     }
 
-    /// Verifies a batch, and reports it if it is damaged. Without a good copy it is posted as it is,
-    /// for the sake of its other records.
+    /// Verifies a batch, reports it if it is damaged, and returns whether it is waiting for repair.
+    /// If no good copy is available, the batch is posted as it is, so that its intact records are
+    /// not lost.
     fn awaits_repair(&self, staged: &Staged, name: &str, body: &[u8]) -> bool {
         let integrity = &self.board.integrity;
         let Some(file) = integrity.file(&staged.directory().join(name)) else {
@@ -144,12 +144,14 @@ impl Poster {
         figures.posted_at = Some(Timestamp::now());
     }
 
-    /// Lets every replica remove a batch. It is not posted again while this node collects.
+    /// Removes a batch on all replicas through a log entry. It is not posted again while this node
+    /// is the collector.
     async fn remove(&self, name: &str, backlog: &mut Backlog) {
         loop {
             let posted = wire::Posted { path: self.path.clone(), name: name.to_owned() };
             let (answer, answered) = oneshot::channel();
-            // Both fail only when the collector has ended, which ends this task.
+            // Either step fails only if this node has stopped being the collector, which also
+            // aborts this task.
             if self.asks.send(Ask::Posted(posted, answer)).await.is_ok()
                 && matches!(answered.await, Ok(Ok(())))
             {
@@ -159,13 +161,13 @@ impl Poster {
         }
         backlog.remove(name);
         if !backlog.has_refused() && self.figures.lock().failing.take().is_some() {
-            info!("No batch of {} is held up by its web server any more.", self.path);
+            info!("the webhook of {} is accepting all batches again", self.path);
         }
     }
 
     fn failed(&self, why: &str, waits: &str, pause: Duration) {
         let seconds = pause.as_secs();
-        error!("Error posting accounting records: {why}; {waits}, next try in {seconds} s.");
+        error!("cannot post accounting records: {why}; {waits}, retrying in {seconds} s");
         let mut figures = self.figures.lock();
         let since = figures.failing.as_ref().map_or_else(Timestamp::now, |(since, _)| *since);
         figures.failing = Some((since, why.to_owned()));
@@ -180,8 +182,8 @@ async fn list(staged: Option<Staged>) -> io::Result<Vec<String>> {
 
 fn waiting(backlog: &Backlog) -> String {
     match backlog.len() {
-        1 => "one batch waits".to_owned(),
-        n => format!("{n} batches wait"),
+        1 => "one batch is pending".to_owned(),
+        n => format!("{n} batches are pending"),
     }
 }
 

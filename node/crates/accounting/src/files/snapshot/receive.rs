@@ -1,4 +1,4 @@
-//! Files of a snapshot on their way in.
+//! The receiving side of a snapshot transfer of accounting files.
 
 use std::collections::HashMap;
 use std::io;
@@ -14,10 +14,11 @@ use crate::files::naming::Naming;
 use crate::files::writer::Place;
 use crate::wire;
 
-/// Far more than a ledger has.
+/// Maximum size of a received checkpoint, far above any real one.
 const LEDGER_BYTES_MAX: usize = 16 << 20;
 
-/// Files as they arrive. Dropping it removes what was not installed.
+/// The files of a snapshot that is being received. Dropping this removes any that were not
+/// installed.
 pub(super) struct Received<D: Disk> {
     disk: D,
     place: Place,
@@ -25,9 +26,9 @@ pub(super) struct Received<D: Disk> {
 }
 
 enum Arriving {
-    /// What has come of the ledger.
+    /// The bytes of the checkpoint received so far.
     Ledger(Vec<u8>),
-    /// The files that it names, and how much of each has come.
+    /// The files that the checkpoint lists, each with the number of bytes received.
     Files(HashMap<String, (Item, u64)>),
 }
 
@@ -37,16 +38,17 @@ impl<D: Disk> Received<D> {
         Ok(Self { disk, place, arriving: Arriving::Ledger(Vec::new()) })
     }
 
-    /// The ledger has come. It is kept first, so that a start knows what to remove.
+    /// Handles the complete checkpoint. It is stored before any file, so that startup after a crash
+    /// knows which files to remove.
     fn expect_files(&mut self, bytes: &[u8]) -> Result<(), MachineError> {
         let ledger = wire::Ledger::decode(bytes)
-            .map_err(|e| wrong(format!("the accounting ledger of a snapshot: {e}")))?;
+            .map_err(|e| wrong(format!("cannot decode the accounting checkpoint of a snapshot: {e}")))?;
         for one in &ledger.series {
             let naming = Naming::new(&self.place.base, &one.path);
             let finished = one.finished.iter().chain(&one.closed).map(|file| &file.name);
             let mut names = finished.chain(one.open.iter().map(|open| &open.name));
             if let Some(name) = names.find(|name| !naming.owns(name)) {
-                return Err(wrong(format!("{name:?} is no accounting file of {}", one.path)));
+                return Err(wrong(format!("{name:?} is not an accounting file of {}", one.path)));
             }
         }
         let path = incoming(&self.place);
@@ -60,14 +62,14 @@ impl<D: Disk> Received<D> {
 
     fn write_file(&mut self, part: &FilePart) -> Result<(), MachineError> {
         let Arriving::Files(files) = &mut self.arriving else {
-            return Err(wrong("an accounting file before its ledger".to_owned()));
+            return Err(wrong("received an accounting file before the checkpoint".to_owned()));
         };
         let Some((item, written)) = files.get_mut(&part.name) else {
-            return Err(wrong(format!("the ledger does not name {:?}", part.name)));
+            return Err(wrong(format!("the checkpoint does not list {:?}", part.name)));
         };
         let end = part.offset + part.bytes.len() as u64;
         if part.offset != *written || end > item.length_bytes {
-            return Err(wrong(format!("bytes {} to {end} of {:?}", part.offset, part.name)));
+            return Err(wrong(format!("unexpected byte range {} to {end} of {:?}", part.offset, part.name)));
         }
         if part.offset == 0 {
             self.disk.create(&item.staged, &part.bytes, item.mode).map_err(io_error)?;
@@ -85,7 +87,7 @@ impl<D: Disk> ReceivedFiles for Received<D> {
             Arriving::Ledger(bytes) if part.name == LEDGER => {
                 let room = bytes.len() + part.bytes.len() <= LEDGER_BYTES_MAX;
                 if part.offset != bytes.len() as u64 || !room {
-                    return Err(wrong("the accounting ledger does not come in order".to_owned()));
+                    return Err(wrong("the accounting checkpoint arrived out of order or is too large".to_owned()));
                 }
                 bytes.extend_from_slice(&part.bytes);
                 Ok(())
@@ -114,7 +116,7 @@ impl<D: Disk> ReceivedFiles for Received<D> {
             }
             let there = self.disk.length(&item.staged).map_err(io_error)?;
             if *written != item.length_bytes || there != Some(*written) {
-                return Err(wrong(format!("{:?} has not come wholly", item.name)));
+                return Err(wrong(format!("{:?} was not received completely", item.name)));
             }
         }
         Ok(())
@@ -123,9 +125,9 @@ impl<D: Disk> ReceivedFiles for Received<D> {
 
 impl<D: Disk> Drop for Received<D> {
     fn drop(&mut self) {
-        // Nothing is left when they were installed.
+        // If the files were installed, there is nothing left to remove.
         if let Err(e) = discard(&mut self.disk, &self.place) {
-            warn!("Error removing accounting files of a snapshot: {e}");
+            warn!("cannot remove the accounting files of a received snapshot: {e}");
         }
     }
 }

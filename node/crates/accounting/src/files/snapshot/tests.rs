@@ -22,14 +22,15 @@ use crate::files::disk::SystemDisk;
 use crate::files::memory_disk::MemoryDisk;
 use crate::files::writer::{Archive, Patience};
 
-/// Bytes of a run: few, so that there are many steps.
+/// Chunk size in bytes. It is small so that a transfer takes many steps.
 const RUN: usize = 40;
-/// Entries that the receiver has when the snapshot comes, and the sender.
+/// Number of entries that the receiver (`OLD`) and the sender (`NEW`) have applied when the
+/// snapshot is taken.
 const OLD: usize = 5;
 const NEW: usize = 14;
 const ALL: usize = 20;
 
-/// The power does not come back for those who wait.
+/// A retry policy that never retries, because a simulated power failure lasts until the restart.
 struct GiveUp;
 
 impl Patience for GiveUp {
@@ -56,7 +57,7 @@ fn file(path: &str, kinds: &str, max_size_bytes: u64, move_to: &str) -> wire::Ac
     }
 }
 
-/// A log in which files fill up, are moved, and stay.
+/// A log in which files reach their maximum size; some are then moved and others stay in place.
 fn log() -> Vec<wire::Entry> {
     let layout = wire::Layout {
         files: vec![
@@ -87,7 +88,7 @@ fn log() -> Vec<wire::Entry> {
         .collect()
 }
 
-/// Where batches for a web server are.
+/// The path of the webhook batch with this number.
 fn batch(number: u64) -> PathBuf {
     PathBuf::from(format!("/base/hook-2016-05-28-{number:04}.csv"))
 }
@@ -138,11 +139,11 @@ impl Replica {
             self.machine.written();
             self.applied += 1;
         }
-        // The state is kept, whatever happens.
+        // The test keeps the state across crashes, so the files must be synced as well.
         self.machine.settle().unwrap();
     }
 
-    /// Takes in a snapshot of `sender`.
+    /// Receives and installs a snapshot from `sender`.
     fn receive(&mut self, sender: &Self) -> Result<(), MachineError> {
         let mut held = sender.machine.files().hold()?;
         let mut received = self.machine.files().receive()?;
@@ -162,19 +163,20 @@ impl Replica {
         slots.unwrap().1
     }
 
-    /// The accounting files, without the ledger.
+    /// The accounting files, without the checkpoint.
     fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         let mut files = self.disk.files();
         files.retain(|path, _| !path.starts_with("/state"));
         files
     }
 
-    /// Every file of the ledger is there as far as the ledger says, and like that of `other`.
+    /// Asserts that every file in the checkpoint exists and, up to its recorded length, equals the
+    /// file in `other`.
     fn agrees_with(&self, other: &BTreeMap<PathBuf, Vec<u8>>, context: &str) {
         let files = self.files();
         let posted = |item: &Item| item.may_be_gone && !other.contains_key(&item.path);
         for item in items(&self.ledger(), Path::new("/base")).into_iter().filter(|i| !posted(i)) {
-            // A finished one may have been moved already.
+            // A finished file may already have been moved.
             let moved = Path::new("/base/done").join(&item.name);
             let of = |files: &BTreeMap<PathBuf, Vec<u8>>| {
                 let bytes = files.get(&item.path).or_else(|| files.get(&moved)).cloned();
@@ -189,7 +191,7 @@ impl Replica {
 }
 
 #[test]
-fn a_crash_at_every_step_leaves_the_old_files_or_the_new_ones() {
+fn crash_at_any_step_leaves_either_the_old_or_the_new_files() {
     let log = log();
     let mut sender = Replica::applied_to(&log[..NEW]);
     let (mut crashes, mut old, mut new) = (0, 0, 0);
@@ -210,7 +212,7 @@ fn a_crash_at_every_step_leaves_the_old_files_or_the_new_ones() {
             let mut files = receiver.files();
             assert!(!files.keys().any(|p| p.extension().is_some_and(|e| e == "incoming")));
             if receiver.ledger().applied == 10 + OLD as u64 - 1 {
-                // Some may have more rows already, which are about to come.
+                // Some files may already contain further rows, which will be replayed.
                 for (path, bytes) in &mut files {
                     bytes.truncate(before.get(path).map_or(usize::MAX, Vec::len));
                 }
@@ -221,7 +223,7 @@ fn a_crash_at_every_step_leaves_the_old_files_or_the_new_ones() {
                 new += 1;
             }
             if step % 2 == 0 {
-                // The log is still there.
+                // Catch up from the log instead of a second snapshot.
                 receiver.catch_up(&log[..NEW]);
             } else {
                 receiver.receive(&sender).unwrap();
@@ -242,7 +244,7 @@ fn a_crash_at_every_step_leaves_the_old_files_or_the_new_ones() {
 }
 
 #[test]
-fn all_batches_travel_but_those_that_are_posted_meanwhile() {
+fn snapshot_contains_all_batches_except_those_posted_meanwhile() {
     let mut log = log();
     let mut sender = Replica::applied_to(&log[..NEW]);
     let mut receiver = Replica::applied_to(&log[..OLD]);
@@ -253,7 +255,7 @@ fn all_batches_travel_but_those_that_are_posted_meanwhile() {
         files
     };
     let (early, late) = (batch(2), batch(5));
-    assert!(batches(&receiver).contains_key(&early), "it is posted while the node is away");
+    assert!(batches(&receiver).contains_key(&early), "the receiver still has the batch that was posted while it was away");
     assert!(batches(&sender).len() > 8 && !batches(&sender).contains_key(&early));
 
     let mut held = sender.machine.files().hold().unwrap();
@@ -277,7 +279,7 @@ fn all_batches_travel_but_those_that_are_posted_meanwhile() {
 }
 
 #[test]
-fn what_a_snapshot_does_not_have_is_not_taken_for_whole() {
+fn incomplete_file_missing_from_the_snapshot_is_renamed_to_partial() {
     let log = log();
     let sender = Replica::applied_to(&log[..NEW]);
     let mut receiver = Replica::applied_to(&log[..OLD]);
@@ -298,14 +300,15 @@ fn what_a_snapshot_does_not_have_is_not_taken_for_whole() {
     for (path, bytes) in files.iter().filter(|(path, _)| **path != partial) {
         assert_eq!(whole.files().get(path), Some(bytes), "{}", path.display());
     }
-    // All that was not moved before is there: also the files that were finished and stay.
+    // The receiver has every file that was not moved earlier, including rotated files that stay in
+    // place.
     let kept = whole.files().into_keys().filter(|path| path.starts_with("/other")).count();
     assert!(kept > 3);
     assert_eq!(files.keys().filter(|path| path.starts_with("/other")).count(), kept);
 }
 
 #[test]
-fn files_of_an_earlier_life_are_joined_and_those_of_others_make_room() {
+fn install_replaces_own_earlier_files_and_renames_foreign_ones() {
     let log = log();
     let sender = Replica::applied_to(&log[..NEW]);
     let disk = MemoryDisk::new(1);
@@ -330,7 +333,7 @@ fn files_of_an_earlier_life_are_joined_and_those_of_others_make_room() {
 }
 
 #[test]
-fn runs_that_do_not_fit_are_refused() {
+fn inconsistent_snapshot_chunks_are_rejected() {
     let sender = Replica::applied_to(&log()[..NEW]);
     let parts = || {
         let mut held = sender.machine.files().hold().unwrap();
@@ -349,11 +352,11 @@ fn runs_that_do_not_fit_are_refused() {
         receiver.machine.install_files().unwrap();
         assert_eq!(receiver.files(), before, "{what}");
     };
-    check("a run is missing", &|parts| drop(parts.remove(parts.len() / 2)));
+    check("a chunk is missing", &|parts| drop(parts.remove(parts.len() / 2)));
     check("the end is missing", &|parts| drop(parts.pop()));
-    check("the ledger is missing", &|parts| parts.retain(|part| part.name != LEDGER));
-    check("a file that no ledger names", &|parts| parts.last_mut().unwrap().name = "9/x".into());
-    check("a name that leads elsewhere", &|parts| {
+    check("the checkpoint is missing", &|parts| parts.retain(|part| part.name != LEDGER));
+    check("a file that the checkpoint does not list", &|parts| parts.last_mut().unwrap().name = "9/x".into());
+    check("a file name with path traversal", &|parts| {
         let mut bytes = Vec::new();
         for part in parts.iter().filter(|part| part.name == LEDGER) {
             bytes.extend_from_slice(&part.bytes);
@@ -383,7 +386,7 @@ fn entries(log: &[wire::Entry], from: usize) -> Vec<LogEntry> {
     log[from..].iter().enumerate().map(entry).collect()
 }
 
-/// All files below `directory` but those of the store.
+/// All files below `directory`, except those of the store.
 fn tree(directory: &Path) -> BTreeMap<String, Vec<u8>> {
     let mut found = BTreeMap::new();
     for under in ["", "logs", "done"] {
@@ -397,7 +400,7 @@ fn tree(directory: &Path) -> BTreeMap<String, Vec<u8>> {
 }
 
 #[tokio::test]
-async fn a_snapshot_brings_the_files_to_another_store_while_rows_go_on() {
+async fn snapshot_transfers_the_files_to_another_store_while_rows_are_written() {
     let (from_dir, to_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let ((from, _of_sender), (to, _of_receiver)) = (store(from_dir.path()), store(to_dir.path()));
     let mut log = log();
@@ -408,7 +411,7 @@ async fn a_snapshot_brings_the_files_to_another_store_while_rows_go_on() {
         ],
     };
     log[0].layout = Some(layout);
-    // More than one chunk.
+    // Make the file larger than one chunk.
     for (n, entry) in log.iter_mut().enumerate() {
         let mut record = Record::new(RecordType::Bounce, Timestamp(0));
         record.rcpt = format!("{n}{}@example.com", "x".repeat(200_000));
@@ -419,7 +422,7 @@ async fn a_snapshot_brings_the_files_to_another_store_while_rows_go_on() {
     from.apply(&entries(&log[..NEW], 0)).await;
     to.apply(&entries(&log[..OLD], 0)).await;
     let source = from.applier.snapshot(&from.reader).await.unwrap();
-    // The file that is being sent is finished, moved and removed meanwhile.
+    // In the meantime, the file being sent is rotated, moved and removed.
     from.apply(&entries(&log[..NEW + 2], NEW)).await;
     let done = from_dir.path().join("done");
     let moved: Vec<_> = std::fs::read_dir(&done).unwrap().map(|e| e.unwrap().path()).collect();
@@ -442,7 +445,7 @@ async fn a_snapshot_brings_the_files_to_another_store_while_rows_go_on() {
 }
 
 #[tokio::test]
-async fn no_state_is_written_before_its_files_are_on_the_disk() {
+async fn files_are_synced_before_the_state_is_written() {
     let directory = tempfile::tempdir().unwrap();
     let (store, _foundation) = store(directory.path());
     let mut log = log();
@@ -458,14 +461,14 @@ async fn no_state_is_written_before_its_files_are_on_the_disk() {
         let written = source.applied.log_id.map(|id| id.index);
         assert_eq!((written, settled()), (Some(10 + n as u64), 10 + n as u64));
     }
-    // The replica is given up, and its log with it.
+    // Removing the replica discards its log, so the files must be synced first.
     store.apply(&entries(&log, NEW)).await;
     store.applier.clear().await.unwrap();
     assert_eq!(settled(), 10 + ALL as u64 - 1);
 }
 
 #[test]
-fn a_held_file_stays_readable() {
+fn open_file_stays_readable_after_rename_and_removal() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("file");
     let mut disk = SystemDisk;

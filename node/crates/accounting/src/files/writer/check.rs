@@ -1,4 +1,4 @@
-//! What the archive does about damaged files and a damaged ledger.
+//! Damage handling in the file writer: missing, truncated or corrupt files, and a lost checkpoint.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -14,19 +14,20 @@ use crate::files::output;
 use crate::files::snapshot::{self, Item};
 use crate::wire;
 
-/// Why an open file of this length cannot be continued, if so.
+/// Describes the problem if the open file is missing or shorter than expected, which prevents
+/// appending to it.
 pub(super) fn shortfall(length: Option<u64>, file: &Item) -> Option<String> {
     let Some(length) = length else { return Some(MISSING.to_owned()) };
     (length < file.length_bytes).then(|| integrity::truncated(length, file.length_bytes))
 }
 
 impl<D: Disk> Archive<D> {
-    /// Reports the open file of a series if it is missing or truncated. Where another replica can
-    /// supply the lost part, the file gets its length back, so that later rows go to the same place
-    /// as on the other replicas. False when the file cannot be continued.
+    /// Reports the open file of a series if it is missing or truncated. If another replica can
+    /// supply the lost part, the file is padded to its expected length, so that later rows get the
+    /// same offsets as on the other replicas. Returns false if the file cannot be continued.
     pub(super) fn keep_open(&mut self, series: &wire::Series) -> Result<bool, MachineError> {
         let Some(file) = snapshot::open_item(series, &self.place.base) else { return Ok(true) };
-        let length = self.insist("look at an accounting file", |disk| disk.length(&file.path))?;
+        let length = self.insist("check an accounting file", |disk| disk.length(&file.path))?;
         let Some(problem) = shortfall(length, &file) else { return Ok(true) };
         let can_fetch = self.integrity.can_fetch(file.checksum);
         if can_fetch {
@@ -38,7 +39,8 @@ impl<D: Disk> Archive<D> {
         Ok(can_fetch)
     }
 
-    /// Verifies the files that are about to be moved. Gives those that wait for their repair.
+    /// Verifies the files that are about to be moved, and returns the ones that must be repaired
+    /// first.
     pub(super) fn held_back(&self) -> HashSet<PathBuf> {
         let moving = self.ledger.series.iter().flat_map(|one| &one.finished);
         let names: HashSet<&String> = moving.map(|file| &file.name).collect();
@@ -48,7 +50,8 @@ impl<D: Disk> Archive<D> {
         let mut files = snapshot::items(&self.ledger, &self.place.base);
         files.retain(|file| !file.is_open && names.contains(&file.name));
         for file in &files {
-            // A move that has failed is tried at every entry; the scrub verifies that file.
+            // A failed move is retried at every entry, so leave the verification of that file to
+            // the scrub.
             if !self.complained.contains(&file.name)
                 && !self.integrity.is_damaged(&file.path)
                 && let Ok(Some(problem)) = integrity::problem_of(&self.disk, file, |_| Ok(()))
@@ -60,7 +63,8 @@ impl<D: Disk> Archive<D> {
         paths.filter(|path| self.integrity.is_being_repaired(path)).collect()
     }
 
-    /// Computes the checksums of open files that an older release began. True when there were any.
+    /// Computes the missing checksums of open files that an older release created. Returns true if
+    /// it added any.
     pub(super) fn add_checksums(&mut self) -> bool {
         let mut added = false;
         for one in &mut self.ledger.series {
@@ -75,14 +79,15 @@ impl<D: Disk> Archive<D> {
         added
     }
 
-    /// Handles a ledger that is behind the group's state, which means that its newest version is
-    /// lost. The files hold more than it says, so none is continued or removed. True when it was.
+    /// Recovers if the checkpoint is older than the group's state, which means that its newest
+    /// version was lost. The files then contain more than it records, so none of them is continued
+    /// or removed. Returns true if recovery was needed.
     pub(super) fn recover_if_behind(&mut self, marks: &Marks) -> bool {
         if marks.iter().all(|(group, upto)| self.mark(*group) >= *upto) {
             return false;
         }
-        let problem = "the ledger is missing or out of date; existing accounting files are kept \
-                       unverified, and rows go to new files";
+        let problem = "the checkpoint (ledger) is missing or out of date; existing accounting files are \
+             kept unverified, and rows go to new files";
         self.integrity.report_lost(&self.place.ledger, problem);
         self.ledger.marks = wire::marks(marks);
         for one in &mut self.ledger.series {
@@ -97,7 +102,7 @@ impl<D: Disk> Archive<D> {
         true
     }
 
-    /// Makes all files of webhooks count as batches that are still to be posted.
+    /// Marks all existing files of each webhook as batches that still have to be posted.
     fn find_batches(&mut self) {
         for file in self.files.iter().filter(|file| file.definition.post_interval_s.is_some()) {
             let listed = self.disk.list(&file.naming.directory).unwrap_or_default();
@@ -114,13 +119,13 @@ impl<D: Disk> Archive<D> {
         }
     }
 
-    /// Writes the ledger as a start has amended it. A failure must not hold up the start: the next
-    /// entry writes the ledger too.
+    /// Writes the checkpoint after it was amended at startup. A failure must not block startup,
+    /// because the next entry writes the checkpoint too.
     pub(super) fn store_amended(&mut self) {
         if let Some(slots) = &mut *self.integrity.slots.lock()
             && let Err(error) = slots.store(&mut self.disk, &self.ledger)
         {
-            warn!("Error writing the accounting ledger: {error}");
+            warn!("cannot write the accounting checkpoint: {error}");
         }
     }
 }

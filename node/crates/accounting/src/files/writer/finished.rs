@@ -1,4 +1,4 @@
-//! What becomes of finished files: `delete-after` and `move-to`.
+//! Retention of rotated files: the `delete-after` and `move-to` directives.
 
 use std::io;
 
@@ -10,7 +10,7 @@ use crate::files::naming::Naming;
 use crate::files::output::{self, OutFile, Writer};
 
 impl<D: Disk> Archive<D> {
-    /// `delete-after`.
+    /// Deletes the files of the series that are older than `delete-after`, unless `move-to` is set.
     pub(super) fn delete_old(&mut self, writer: &mut Writer<'_>) {
         let OutFile { definition, naming, .. } = writer.file;
         let (Some(after_s), true) = (definition.delete_after_s, definition.move_to.is_empty())
@@ -27,16 +27,17 @@ impl<D: Disk> Archive<D> {
             match self.disk.remove(&naming.directory.join(&name)) {
                 Ok(()) if definition.post_interval_s.is_some() => {
                     writer.series.closed.retain(|batch| batch.name != name);
-                    error!("Deleted {name}: no web server took its records within {after_s} s.");
+                    error!("deleted {name}: no web server accepted its records within {after_s} s");
                 }
-                Ok(()) => info!("Deleted accounting file {name}, older than {after_s} s."),
-                Err(e) => warn!("Error deleting accounting file {name}: {e}"),
+                Ok(()) => info!("deleted accounting file {name}: older than {after_s} s"),
+                Err(e) => warn!("cannot delete accounting file {name}: {e}"),
             }
         }
     }
 
-    /// `move-to`. The ledger knows already that these files are finished, so that a move that a
-    /// crash interrupts is made at the next chance. A damaged file stays until its repair has ended.
+    /// Moves rotated files to their `move-to` directory. The checkpoint already lists them as
+    /// finished, so a move interrupted by a crash is retried at the next opportunity. A damaged
+    /// file is not moved until its repair has ended.
     pub(super) fn move_finished(&mut self) {
         let held_back = self.held_back();
         for one in &mut self.ledger.series {
@@ -57,7 +58,7 @@ impl<D: Disk> Archive<D> {
                     Err(e) if e.kind() == io::ErrorKind::NotFound => false,
                     Err(e) => {
                         if self.complained.insert(finished.name.clone()) {
-                            error!("Error moving {} to {}: {e}", finished.name, to.display());
+                            error!("cannot move {} to {}: {e}", finished.name, to.display());
                         }
                         true
                     }

@@ -1,10 +1,12 @@
-//! Taking up the files of a snapshot.
+//! Snapshot installation: replaces this node's accounting files with the ones received in a
+//! snapshot.
 //!
-//! The old ledger announces the new names, so that a start after a crash removes them; then the
-//! files get their names; then the ledger of the snapshot replaces the old one, and only after that
-//! the store's state does. A crash before the ledger is written leaves the old files, each with
-//! perhaps more rows than the old ledger tells, which come again; a crash after it leaves the new
-//! ones, ahead of the state.
+//! The order makes this crash-safe. First the new names are added to the old checkpoint, so that
+//! startup after a crash removes those files. Then the files are renamed into place, the snapshot's
+//! checkpoint replaces the old one, and finally the store's state is replaced. A crash before the
+//! new checkpoint is written leaves the old files, possibly with more rows than the old checkpoint
+//! records; those rows are replayed. A crash after it leaves the new files, which are then ahead of
+//! the state.
 
 use std::collections::HashSet;
 use std::io;
@@ -21,25 +23,25 @@ use crate::files::rotation::forget_old;
 use crate::files::snapshot::{self, Item};
 use crate::wire;
 
-/// Bytes of two files that are compared at a time.
+/// Chunk size for comparing two files.
 const COMPARE_BYTES: usize = 1 << 20;
 
 impl<D: Disk> Archive<D> {
-    /// Puts received files in the place of the own ones. Does nothing when none were received.
+    /// Replaces the local files with the received ones. Does nothing if none were received.
     pub(crate) fn install(&mut self) -> Result<(), MachineError> {
-        // The log does not come back to what is before the snapshot.
+        // Sync now, because entries from before the snapshot will not be replayed.
         self.settle()?;
         let place = self.place.clone();
         let received =
-            self.insist("read a received accounting ledger", |disk| snapshot::load(disk, &place))?;
+            self.insist("read a received accounting checkpoint", |disk| snapshot::load(disk, &place))?;
         let Some(received) = received else { return Ok(()) };
         let same_log = self.ledger.founding == received.founding;
         if !same_log || self.ledger.applied < received.applied {
             self.repair()?;
             self.replace(received, same_log)?;
         }
-        self.insist("remove what is left of a snapshot", |disk| snapshot::discard(disk, &place))?;
-        info!("Took up the accounting files of a snapshot.");
+        self.insist("remove the temporary files of a snapshot", |disk| snapshot::discard(disk, &place))?;
+        info!("installed the accounting files of a snapshot");
         Ok(())
     }
 
@@ -48,12 +50,12 @@ impl<D: Disk> Archive<D> {
         let own: HashSet<PathBuf> = if same_log { self.own_paths()? } else { HashSet::new() };
         let mut announced = self.ledger.clone();
         for item in items.iter().filter(|item| !own.contains(&item.path)) {
-            self.insist("look at an accounting file", |disk| make_room(disk, item))?;
+            self.insist("check an accounting file", |disk| make_room(disk, item))?;
             output::series(&mut announced, &item.series).begun.push(item.name.clone());
         }
         self.commit(announced)?;
         for item in &items {
-            self.insist("take up an accounting file", |disk| put_in_place(disk, item))?;
+            self.insist("install an accounting file", |disk| put_in_place(disk, item))?;
         }
         let mut next = merged(&self.ledger, received, same_log);
         let gone = self.forget_missing(&items, &mut next, same_log)?;
@@ -61,16 +63,18 @@ impl<D: Disk> Archive<D> {
         self.remove_forgotten(&gone)
     }
 
-    /// What arrived before a crash and was not installed is of no use: it comes again.
+    /// Removes files that were received before a crash but not installed. The snapshot will be sent
+    /// again.
     pub(super) fn discard_received(&mut self) {
         if let Err(e) = snapshot::discard(&mut self.disk, &self.place) {
-            error!("Error removing accounting files of a snapshot: {e}");
+            error!("cannot remove the accounting files of a received snapshot: {e}");
         }
     }
 }
 
-/// A file that no ledger of this log names may be from an earlier life of this node, and then it
-/// begins like the received one. Anything else keeps its bytes under another name.
+/// Handles an existing file that this log's checkpoint does not list. If it starts like the
+/// received file, it is from a previous incarnation of this node and may be overwritten. Otherwise
+/// it is renamed, to preserve its content.
 fn make_room(disk: &mut impl Disk, item: &Item) -> io::Result<()> {
     let (Some(there), Some(received)) = (disk.hold(&item.path)?, disk.hold(&item.staged)?) else {
         return Ok(());
@@ -79,11 +83,11 @@ fn make_room(disk: &mut impl Disk, item: &Item) -> io::Result<()> {
         return Ok(());
     }
     let other = set_aside(disk, &item.path)?;
-    warn!("{} was not of this cluster: it is {} now.", item.path.display(), other.display());
+    warn!("{} does not belong to this cluster and has been renamed to {}", item.path.display(), other.display());
     Ok(())
 }
 
-/// Is the shorter file what the longer one begins with?
+/// Whether the shorter file is a prefix of the longer one.
 fn same_beginning(one: &impl Held, other: &impl Held) -> io::Result<bool> {
     let end = one.length()?.min(other.length()?);
     let mut at = 0;
@@ -99,7 +103,7 @@ fn same_beginning(one: &impl Held, other: &impl Held) -> io::Result<bool> {
 
 fn put_in_place(disk: &mut impl Disk, item: &Item) -> io::Result<()> {
     match disk.rename(&item.staged, &item.path) {
-        // An earlier try has done it, or somebody removed it.
+        // Either an earlier attempt already renamed the file, or another process removed it.
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             if !item.may_be_gone && disk.length(&item.path)? != Some(item.length_bytes) {
                 report_interference(&item.path);
@@ -110,8 +114,9 @@ fn put_in_place(disk: &mut impl Disk, item: &Item) -> io::Result<()> {
     }
 }
 
-/// The received ledger, with what only this node knows: finished files that it could not move yet,
-/// and files whose rest it will not get, since they were moved where the snapshot comes from.
+/// Merges node-local information into the received checkpoint: finished files that this node could
+/// not move yet, and files that will stay incomplete because the snapshot's sender has already
+/// moved them.
 fn merged(own: &wire::Ledger, received: wire::Ledger, same_log: bool) -> wire::Ledger {
     let mut next = received;
     next.series.iter_mut().for_each(forget_old);

@@ -1,8 +1,8 @@
-//! Batches that go because web servers have them: by an entry of the log, or because a snapshot does
-//! not have them any more.
+//! Removal of posted webhook batches, either because a log entry marks them as posted or because a
+//! snapshot no longer contains them.
 //!
-//! The ledger names them first, as files that a start removes; so a crash leaves none behind that
-//! would be posted again.
+//! The checkpoint first lists them among the files to remove at startup, so a crash cannot leave a
+//! batch behind that would be posted again.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,8 @@ use crate::files::snapshot::{self, Item};
 use crate::wire;
 
 impl<D: Disk> Archive<D> {
-    /// Lets a ledger forget batches that were posted. Gives the files to remove when it is written.
+    /// Removes posted batches from the checkpoint `next`. Returns the files to delete once that
+    /// checkpoint has been written.
     pub(super) fn forget_posted(
         &self,
         posted: &[wire::Posted],
@@ -38,14 +39,14 @@ impl<D: Disk> Archive<D> {
         gone
     }
 
-    /// Removes files that the ledger has forgotten.
+    /// Deletes files that the checkpoint no longer lists.
     pub(super) fn remove_forgotten(&mut self, gone: &[PathBuf]) -> Result<(), MachineError> {
         gone.iter().try_for_each(|path| {
-            self.insist("remove a batch that was posted", |disk| disk.remove(path))
+            self.insist("remove a posted webhook batch", |disk| disk.remove(path))
         })
     }
 
-    /// Files that the ledger knows, and batches.
+    /// The paths of all files that the checkpoint lists, and of all pending webhook batches.
     pub(super) fn own_paths(&mut self) -> Result<HashSet<PathBuf>, MachineError> {
         let (base, mut ledger) = (self.place.base.clone(), self.ledger.clone());
         self.insist("list accounting files", |disk| {
@@ -54,9 +55,10 @@ impl<D: Disk> Archive<D> {
         Ok(snapshot::items(&ledger, &base).into_iter().map(|item| item.path).collect())
     }
 
-    /// Lets the ledger of a snapshot forget the batches here that the snapshot does not have: they
-    /// were posted while this node was away. Gives the files to remove when it is written. Those of
-    /// another log, or of an earlier life of this node, keep their records under another name.
+    /// Handles local batches that a snapshot does not contain: they were posted while this node was
+    /// away. Returns the files to delete once the snapshot's checkpoint `next` has been written.
+    /// Batches of another log, or of a previous incarnation of this node, are renamed instead, so
+    /// that their records are kept.
     pub(super) fn forget_missing(
         &mut self,
         items: &[Item],
@@ -76,8 +78,8 @@ impl<D: Disk> Archive<D> {
                     series.begun.push(name);
                     gone.push(path);
                 } else {
-                    let other = self.insist("rename a batch", |disk| set_aside(disk, &path))?;
-                    warn!("{} was posted already: it is {} now.", path.display(), other.display());
+                    let other = self.insist("rename a webhook batch", |disk| set_aside(disk, &path))?;
+                    warn!("{} was already posted and has been renamed to {}", path.display(), other.display());
                 }
             }
         }

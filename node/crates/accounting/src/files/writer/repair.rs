@@ -1,5 +1,6 @@
-//! Bringing files in line with the ledger after a start: what a crash left behind goes, but for rows
-//! at the end of a file. They are about to come again, and who follows the file has read them.
+//! Crash recovery: makes the files consistent with the checkpoint at startup. Leftovers of a crash
+//! are removed, except for rows at the end of a file: they are about to be replayed, and a process
+//! tailing the file has already read them.
 
 use std::io;
 use std::path::Path;
@@ -17,25 +18,25 @@ use crate::files::snapshot;
 use crate::wire;
 
 impl<D: Disk> Archive<D> {
-    /// Tries once. A directory that cannot be used holds up the rows, when there are some, and not
-    /// the start of the node.
+    /// Attempts crash recovery once. An unusable directory must not block the node's startup; it
+    /// only blocks rows once there are any.
     pub(super) fn repair_if_it_works(&mut self) {
         let Self { disk, place, ledger, integrity, .. } = self;
         let result = repair(disk, &place.base, ledger, integrity);
         if let Err(e) = &result {
-            error!("Error looking after accounting files: {e}");
+            error!("cannot recover the accounting files at startup: {e}");
         }
         self.repaired = result.is_ok();
     }
 
-    /// Tries until it works, unless it has.
+    /// Retries crash recovery until it succeeds, unless it has already succeeded.
     pub(super) fn repair(&mut self) -> Result<(), MachineError> {
         if self.repaired {
             return Ok(());
         }
         let (base, integrity) = (self.place.base.clone(), Arc::clone(&self.integrity));
         let mut ledger = self.ledger.clone();
-        self.insist("bring accounting files in line with the ledger", |disk| {
+        self.insist("make the accounting files consistent with the checkpoint", |disk| {
             repair(disk, &base, &mut ledger, &integrity)
         })?;
         self.ledger = ledger;
@@ -65,12 +66,13 @@ fn repair(
     Ok(())
 }
 
-/// A file that ends too early, since its other rows came in a snapshot without it, does not keep
-/// the name of a whole one.
+/// Renames an incomplete file to `<name>.partial`. A file stays incomplete if its remaining rows
+/// were covered by a snapshot that did not include the file.
 fn abandon(disk: &mut impl Disk, directory: &Path, name: &str) -> io::Result<()> {
     match disk.rename(&directory.join(name), &directory.join(format!("{name}.partial"))) {
         Ok(()) => {
-            error!("The rest of accounting file {name} is on other nodes only: {name}.partial.");
+            error!("accounting file {name} is complete only on other nodes, renamed it to \
+                 {name}.partial");
             Ok(())
         }
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -78,7 +80,7 @@ fn abandon(disk: &mut impl Disk, directory: &Path, name: &str) -> io::Result<()>
     }
 }
 
-/// Ends an open file that is missing or truncated, unless another replica can supply it.
+/// Closes an open file that is missing or truncated, unless another replica can supply it.
 fn check_open(
     disk: &impl Disk,
     base: &Path,

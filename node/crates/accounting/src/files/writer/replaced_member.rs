@@ -1,6 +1,7 @@
-//! Files that a member wrote here before its disk was lost. The node in its place gets all rows
-//! again, out of the group's log: beside the old files they would be there twice, and under other
-//! names than on the other replicas. So the old ones give way.
+//! Handling of files left by a cluster member whose disk was lost. The replacement node receives
+//! all rows again from the group's log. If the old files stayed, the rows would exist twice, and
+//! the new files would have different names than on the other replicas. The old files are therefore
+//! renamed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,12 +13,13 @@ use super::Archive;
 use crate::files::disk::{Disk, Held as _};
 
 impl<D: Disk> Archive<D> {
-    /// Says to other nodes on this machine that this one writes to a directory.
+    /// Takes a shared lock on a directory, which shows other nodes on this machine that this node
+    /// writes to it.
     pub(super) fn claim(&mut self, directory: &Path) {
         if self.claims.contains_key(directory) {
             return;
         }
-        // Without a claim, files that are there stay as they are.
+        // If the lock cannot be taken, existing files are never renamed.
         if let Ok(Some(claim)) = self.disk.claim(directory) {
             self.claims.insert(directory.to_owned(), claim);
         }
@@ -28,18 +30,19 @@ impl<D: Disk> Archive<D> {
         claim.is_some_and(|claim| self.disk.is_alone(claim).unwrap_or(false))
     }
 
-    /// Has another file this name? One that begins with `start`, the header and the first rows of
-    /// the file to be, is from an earlier life of this node and gets another name.
+    /// Whether another file already has this name. A file that begins with `start` (the header and
+    /// first rows of the new file) was written by a previous incarnation of this node; it is
+    /// renamed, which frees the name.
     pub(super) fn is_taken(
         &mut self,
         path: &Path,
         header_bytes: usize,
         start: &[u8],
     ) -> Result<bool, MachineError> {
-        let there = self.insist("look for accounting files", |disk| disk.length(path))?;
+        let there = self.insist("check for an existing accounting file", |disk| disk.length(path))?;
         let Some(length) = there else { return Ok(false) };
         let directory = path.parent().unwrap_or(path).to_owned();
-        // Nobody is known by a header alone, and who cannot be read is nobody we know.
+        // A file that has only a header, or that cannot be read, cannot be identified as ours.
         let is_former = !self.others_were_here
             && length > header_bytes as u64
             && begins_with(&self.disk, path, start).unwrap_or(false)
@@ -47,7 +50,7 @@ impl<D: Disk> Archive<D> {
         if is_former {
             let other = self.insist("rename an accounting file", |disk| set_aside(disk, path))?;
             info!(
-                "{} is written again; what was there is {} now.",
+                "rewriting {}, the existing file was renamed to {}",
                 path.display(),
                 other.display()
             );
@@ -62,7 +65,7 @@ fn begins_with(disk: &impl Disk, path: &Path, start: &[u8]) -> io::Result<bool> 
     Ok(there.read_at(0, length)? == start[..length])
 }
 
-/// Gives a file a name that no series has; tells it.
+/// Renames a file to an unused name that belongs to no series, and returns the new path.
 pub(super) fn set_aside(disk: &mut impl Disk, path: &Path) -> io::Result<PathBuf> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let mut number = 1;

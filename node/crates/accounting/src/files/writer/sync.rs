@@ -1,10 +1,11 @@
-//! When files and ledger get to stable storage.
+//! Deferred fsync of the accounting files and the checkpoint.
 //!
-//! Rows are written at once, so that programs can follow a file, and synced later: each sync holds up
-//! those of the store, for which mail waits. The store tells when its state is about to be written.
-//! From then on it does not come back to the entries before, so files are synced then, and the ledger
-//! after them. Until then a crash costs nothing: the entries come again, and their rows go where they
-//! were. Where a file begins, ends or is about to go, nothing waits.
+//! Rows are written immediately, so that other processes can tail a file, but synced later, because
+//! every fsync delays those of the store, on which mail waits. The store announces when it is about
+//! to write its state. Earlier entries are not replayed after that, so the files are synced at that
+//! point, followed by the checkpoint. A crash before then loses nothing: the entries are replayed
+//! and their rows are written at the same offsets. When a file is created, closed or about to be
+//! removed, the sync is immediate.
 
 use std::sync::Arc;
 
@@ -14,15 +15,15 @@ use super::{Archive, is_interference};
 use crate::files::disk::Disk;
 use crate::wire;
 
-/// Bytes of rows that may wait. Only when very much is sent, a second brings more.
+/// Maximum size of unsynced rows. One second of rows exceeds it only at very high sending rates.
 const UNSYNCED_BYTES: usize = 4 << 20;
 
-/// Rows at the end of a file that may not be on stable storage, and where they begin.
+/// The offset and content of the rows at the end of a file that may not be on stable storage yet.
 pub(super) type Unsynced = (u64, Vec<u8>);
 
 impl<D: Disk> Archive<D> {
-    /// An entry is in the files. When there are other files now than before, or too much waits, they
-    /// are on stable storage afterwards.
+    /// Adopts `next` as the checkpoint after an entry has been written. Syncs immediately if the
+    /// set of files has changed or too much data is unsynced.
     pub(super) fn advance(&mut self, next: wire::Ledger) -> Result<(), MachineError> {
         let unsynced: usize = self.unsynced.values().map(|(_, rows)| rows.len()).sum();
         if unsynced > UNSYNCED_BYTES || !same_files(&self.ledger, &next) {
@@ -34,20 +35,20 @@ impl<D: Disk> Archive<D> {
         Ok(())
     }
 
-    /// Brings all entries so far to stable storage.
+    /// Syncs all entries applied so far to stable storage.
     pub(crate) fn settle(&mut self) -> Result<(), MachineError> {
         if self.settled { Ok(()) } else { self.commit(self.ledger.clone()) }
     }
 
-    /// Puts a ledger on stable storage, after the files that it tells of.
+    /// Syncs the files, then writes the checkpoint that describes them to stable storage.
     pub(super) fn commit(&mut self, ledger: wire::Ledger) -> Result<(), MachineError> {
         self.sync_files()?;
         let integrity = Arc::clone(&self.integrity);
-        // The write would hide damage that the scrub has not seen yet.
+        // Check first: the write would hide damage that the scrub has not detected yet.
         integrity.check_ledger(&mut self.disk);
-        self.insist("write the accounting ledger", |disk| {
+        self.insist("write the accounting checkpoint", |disk| {
             let mut slots = integrity.slots.lock();
-            slots.as_mut().expect("the archive is opened before it is used").store(disk, &ledger)
+            slots.as_mut().expect("the file writer is opened before it is used").store(disk, &ledger)
         })?;
         self.ledger = ledger;
         self.settled = true;
@@ -55,13 +56,13 @@ impl<D: Disk> Archive<D> {
         Ok(())
     }
 
-    /// Writes the rows again that wait, over themselves, and syncs them. A sync that fails may lose
-    /// what it was to bring to the disk, and the next one would not say so.
+    /// Rewrites the unsynced rows in place and syncs them. The rewrite is needed because a failed
+    /// fsync may discard the dirty data, and the next fsync would not report that.
     fn sync_files(&mut self) -> Result<(), MachineError> {
         for (path, (at, rows)) in std::mem::take(&mut self.unsynced) {
             self.insist("write to an accounting file", |disk| {
                 match disk.write_at(&path, at, &rows) {
-                    // Whoever took the file away has its rows.
+                    // Another process removed the file, and the rows went with it.
                     Err(e) if is_interference(&e) => Ok(()),
                     written => written,
                 }
@@ -71,7 +72,7 @@ impl<D: Disk> Archive<D> {
     }
 }
 
-/// Do both ledgers tell of the same files, however long those are that are being written?
+/// Whether both checkpoints list the same files, ignoring the lengths of open files.
 fn same_files(one: &wire::Ledger, other: &wire::Ledger) -> bool {
     let files = |ledger: &wire::Ledger| {
         let mut series = ledger.series.clone();

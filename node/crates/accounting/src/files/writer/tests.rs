@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use super::*;
 use crate::files::disk::SystemDisk;
 
-/// Notes what failed, and calls the operator.
+/// A retry policy that records each failure and calls `help`, which simulates an operator.
 struct Operator {
     complaints: Arc<Mutex<Vec<String>>>,
     help: Box<dyn FnMut() -> bool + Send>,
@@ -25,7 +25,7 @@ impl Patience for Operator {
     }
 }
 
-/// An archive in a directory of its own, with one file `acct.csv`.
+/// A file writer in a temporary directory, with one configured file, `acct.csv`.
 struct Fixture {
     directory: tempfile::TempDir,
     archive: Archive<SystemDisk>,
@@ -93,7 +93,7 @@ impl Fixture {
         })
     }
 
-    /// An entry that says that the web server of `acct.csv` has this batch.
+    /// Applies an entry that marks this batch of `acct.csv` as posted.
     fn posted(&mut self, name: &str) {
         self.index += 1;
         let posted = wire::Posted { path: "acct.csv".to_owned(), name: name.to_owned() };
@@ -111,7 +111,7 @@ impl Fixture {
         self.archive.apply(&job).unwrap();
     }
 
-    /// Kills the node and starts it again: all that was written is there, synced or not.
+    /// Simulates a process kill and restart: all written data survives, whether synced or not.
     fn restart(&mut self) {
         let directory = self.directory.path();
         let place = Place { base: directory.into(), ledger: directory.join("state") };
@@ -123,7 +123,7 @@ impl Fixture {
         self.index = self.archive.applied();
     }
 
-    /// Batches of `acct.csv` that are to be posted.
+    /// The batches of `acct.csv` that have not been posted yet.
     fn staged(&self) -> Vec<String> {
         let staged = self.archive.figures().remove(0).staged;
         staged.map(|staged| staged.list(&SystemDisk).unwrap()).unwrap_or_default()
@@ -133,7 +133,7 @@ impl Fixture {
         self.job(now, rows, None, None).unwrap();
     }
 
-    /// Names in a directory and the recipients in each file.
+    /// The name of each file in a directory, followed by the recipients in it.
     fn files(&self, under: &str) -> Vec<String> {
         let Ok(entries) = fs::read_dir(self.directory.path().join(under)) else {
             return Vec::new();
@@ -157,7 +157,7 @@ impl Fixture {
 }
 
 #[test]
-fn files_end_at_midnight_of_the_local_zone() {
+fn files_rotate_at_local_midnight() {
     let check = |utc_offset_s, times: &[u64], expected: &[&str]| {
         let mut fixture = Fixture::new(definition());
         fixture.utc_offset_s = utc_offset_s;
@@ -176,7 +176,7 @@ fn files_end_at_midnight_of_the_local_zone() {
         &[NOON, NOON + 12 * HOUR, NOON + 17 * HOUR],
         &["acct-2016-05-29-0000.csv a b", "acct-2016-05-30-0000.csv c"],
     );
-    // A clock that goes back ends nothing and begins nothing.
+    // A clock that jumps backwards causes no rotation.
     check(0, &[NOON + 12 * HOUR, NOON, NOON + 13 * HOUR], &["acct-2016-05-30-0000.csv a b c"]);
 }
 
@@ -194,9 +194,10 @@ fn a_clock_that_was_days_ahead_does_not_stop_rotation() {
 }
 
 #[test]
-fn a_collector_in_another_zone_begins_no_day_again() {
+fn collector_in_another_time_zone_does_not_reopen_the_previous_day() {
     let mut fixture = Fixture::new(definition());
-    // 01:00 of the next day in the first zone, still the day before in the second.
+    // The first timestamp is 01:00 on the next day in the first zone, but still the previous day in
+    // the second.
     for (row, at, zone) in [("a", 11, 2), ("b", 11, 0), ("c", 12, 0), ("d", 35, 2)] {
         fixture.utc_offset_s = zone * 3600;
         fixture.rows(NOON + at * HOUR, &[row]);
@@ -205,12 +206,12 @@ fn a_collector_in_another_zone_begins_no_day_again() {
 }
 
 #[test]
-fn an_idle_file_ends_when_its_time_has_come() {
+fn idle_file_rotates_when_its_interval_expires() {
     let mut definition = definition();
     definition.move_to = "done".into();
     definition.move_interval_s = 1800;
     let mut fixture = Fixture::new(definition);
-    assert!(!fixture.archive.rotations().due(Timestamp(NOON), 0), "nothing is open");
+    assert!(!fixture.archive.rotations().due(Timestamp(NOON), 0), "no file is open");
     fixture.rows(NOON, &["a"]);
     let due = |fixture: &Fixture, at| fixture.archive.rotations().due(Timestamp(at), 0);
     assert!(!due(&fixture, NOON + HOUR / 2 - 1));
@@ -232,14 +233,14 @@ fn move_interval_needs_move_to() {
 }
 
 #[test]
-fn files_end_before_they_are_too_large() {
+fn files_rotate_before_exceeding_max_size() {
     let check = |max_size_bytes, expected: &[&str]| {
         let mut fixture = Fixture::new(wire::AcctFile { max_size_bytes, ..definition() });
         fixture.rows(NOON, &["a", "b", "c"]);
         fixture.rows(NOON, &["d"]);
         assert_eq!(fixture.files(""), expected);
     };
-    // The header has 11 bytes, a row 5.
+    // The header is 11 bytes long and each row 5 bytes.
     check(31, &["acct-2016-05-29-0000.csv a b c d"]);
     check(30, &["acct-2016-05-29-0000.csv a b c", "acct-2016-05-29-0001.csv d"]);
     check(21, &["acct-2016-05-29-0000.csv a b", "acct-2016-05-29-0001.csv c d"]);
@@ -255,7 +256,7 @@ fn files_end_before_they_are_too_large() {
 }
 
 #[test]
-fn an_operator_ends_files_by_name() {
+fn manual_rotation_selects_files_by_name() {
     let check = |rotate: &str, expected: &[&str]| {
         let mut fixture = Fixture::new(definition());
         fixture.rows(NOON, &["a"]);
@@ -269,7 +270,7 @@ fn an_operator_ends_files_by_name() {
 }
 
 #[test]
-fn numbers_go_on_after_files_that_are_there() {
+fn numbering_skips_existing_files() {
     let mut definition = definition();
     definition.move_to = "done".into();
     let mut fixture = Fixture::new(definition);
@@ -302,7 +303,7 @@ fn numbers_go_on_after_files_that_are_there() {
 }
 
 #[test]
-fn a_new_form_begins_a_new_file_and_other_changes_do_not() {
+fn only_a_format_or_path_change_starts_a_new_file() {
     let check = |change: fn(&mut wire::AcctFile), expected: &[&str]| {
         let mut fixture = Fixture::new(definition());
         fixture.rows(NOON, &["a"]);
@@ -327,7 +328,7 @@ fn a_new_form_begins_a_new_file_and_other_changes_do_not() {
 }
 
 #[test]
-fn a_file_that_somebody_removed_or_cut_is_followed_by_another() {
+fn removed_or_truncated_file_is_followed_by_a_new_file() {
     let check = |interfere: fn(&Path), expected: &[&str]| {
         let mut fixture = Fixture::new(definition());
         fixture.rows(NOON, &["a"]);
@@ -351,15 +352,15 @@ fn a_file_that_somebody_removed_or_cut_is_followed_by_another() {
 }
 
 #[test]
-fn who_follows_a_file_sees_nothing_of_a_restart() {
+fn restart_is_invisible_to_a_reader_tailing_the_file() {
     let mut fixture = Fixture::new(definition());
     let all = ["acct-2016-05-29-0000.csv a b c d"];
     fixture.rows(NOON, &["a"]);
     fixture.rows(NOON, &["b", "c"]);
     fixture.rows(NOON, &["d"]);
-    assert_eq!(fixture.files(""), all, "rows are there at once");
+    assert_eq!(fixture.files(""), all, "rows are visible immediately");
     fixture.restart();
-    assert_eq!(fixture.index, 1, "the others come again");
+    assert_eq!(fixture.index, 1, "the unsynced entries must be replayed");
     for rows in [&["b", "c"][..], &["d"]] {
         assert_eq!(fixture.files(""), all);
         fixture.rows(NOON, rows);
@@ -370,7 +371,7 @@ fn who_follows_a_file_sees_nothing_of_a_restart() {
 }
 
 #[test]
-fn rows_take_the_place_of_what_a_crash_left_of_them() {
+fn replayed_rows_overwrite_a_torn_write() {
     for row in ["half", "b"] {
         let mut fixture = Fixture::new(definition());
         fixture.rows(NOON, &["a"]);
@@ -388,7 +389,8 @@ fn old_files_are_deleted_unless_they_are_moved() {
         let mut fixture = Fixture::new(definition);
         fixture.write_file("acct-2016-05-20-0000.csv", "old");
         fixture.write_file("diag-2016-05-20-0000.csv", "old");
-        // These files are written now, so the rows come from the future.
+        // The old files have the current modification time, so the row needs a timestamp in the
+        // future.
         let later = Timestamp::now().as_millis() + 48 * HOUR;
         fixture.rows(later, &["a"]);
         let mut names = fixture.files("");
@@ -403,7 +405,7 @@ fn old_files_are_deleted_unless_they_are_moved() {
 }
 
 #[test]
-fn modes_follow_world_readable() {
+fn file_mode_follows_world_readable() {
     let check = |world_readable, expected: u32| {
         let mut fixture = Fixture::new(wire::AcctFile { world_readable, ..definition() });
         fixture.rows(NOON, &["a"]);
@@ -416,7 +418,7 @@ fn modes_follow_world_readable() {
 }
 
 #[test]
-fn rows_wait_for_a_directory_that_cannot_be_written() {
+fn write_is_retried_until_the_directory_is_writable() {
     let directory = Arc::new(Mutex::new(PathBuf::new()));
     let obstacle = Arc::clone(&directory);
     let help = move || {
@@ -433,14 +435,14 @@ fn rows_wait_for_a_directory_that_cannot_be_written() {
     assert_eq!(complaints.len(), 2, "{complaints:?}");
     assert_eq!(complaints[1], "recovered");
 
-    // A node that stops leaves the entry undone.
+    // If the node stops instead of retrying, the entry is not applied.
     let mut fixture = Fixture::new(definition);
     fixture.write_file("logs", "a file, not a directory");
     assert!(matches!(fixture.job(NOON, &["a"], None, None), Err(MachineError::Io { .. })));
 }
 
 #[test]
-fn a_move_that_fails_is_made_later() {
+fn failed_move_is_retried_later() {
     let mut fixture = Fixture::new(wire::AcctFile { move_to: "done".into(), ..definition() });
     fixture.write_file("done", "a file, not a directory");
     fixture.rows(NOON, &["a"]);
@@ -454,7 +456,7 @@ fn a_move_that_fails_is_made_later() {
 }
 
 #[test]
-fn files_of_one_name_do_not_replace_each_other_where_they_are_moved() {
+fn files_with_the_same_name_do_not_overwrite_each_other_in_move_to() {
     let of =
         |path: &str| wire::AcctFile { path: path.into(), move_to: "done".into(), ..definition() };
     let layout = wire::Layout { files: vec![of("one/acct.csv"), of("two/acct.csv")] };
@@ -486,7 +488,7 @@ fn rows_are_counted_by_type_until_their_file_is_moved() {
 }
 
 #[test]
-fn figures_tell_what_is_being_written() {
+fn stats_describe_the_open_file() {
     let mut fixture = Fixture::new(definition());
     let none = fixture.archive.figures();
     assert_eq!((none[0].target.as_str(), &none[0].current), ("acct.csv", &None));
@@ -515,10 +517,10 @@ fn webhook() -> wire::AcctFile {
 }
 
 #[test]
-fn batches_end_with_their_interval_and_go_when_they_are_posted() {
+fn batches_close_after_their_interval_and_are_removed_once_posted() {
     let mut fixture = Fixture::new(webhook());
     fixture.rows(NOON, &["a"]);
-    assert_eq!(fixture.staged(), [""; 0], "it is being written");
+    assert_eq!(fixture.staged(), [""; 0], "the batch is still open");
     assert!(fixture.archive.rotations().due(Timestamp(NOON + 60_000), 0));
     fixture.rows(NOON + 60_000, &["b"]);
     let batches = [0, 1, 2].map(|n| format!("acct-2016-05-29-000{n}.csv"));
@@ -526,7 +528,7 @@ fn batches_end_with_their_interval_and_go_when_they_are_posted() {
     fixture.rows(NOON + 120_000, &["c"]);
     fixture.posted(&batches[1]);
     assert_eq!(fixture.staged(), batches[..1]);
-    // Nobody can have what is still being written, or what is no batch.
+    // Marking the open batch, or a name that is not a batch, as posted has no effect.
     fixture.posted(&batches[2]);
     fixture.posted("../../etc/passwd");
     assert_eq!(fixture.files(""), ["acct-2016-05-29-0000.csv a", "acct-2016-05-29-0002.csv c"]);
@@ -535,10 +537,10 @@ fn batches_end_with_their_interval_and_go_when_they_are_posted() {
 }
 
 #[test]
-fn a_webhook_that_comes_back_goes_on_and_one_that_becomes_a_file_posts_nothing() {
+fn readded_webhook_resumes_and_webhook_changed_to_a_file_posts_nothing() {
     let layout = |files: &[wire::AcctFile]| wire::Layout { files: files.to_vec() };
     let mut fixture = Fixture::new(definition());
-    // What was written for the operator is not posted.
+    // Rows written before the file became a webhook are not posted.
     fixture.rows(NOON, &["plain"]);
     fixture.job(NOON, &["a"], None, Some(&layout(&[webhook()]))).unwrap();
     fixture.job(NOON, &[], None, Some(&layout(&[]))).unwrap();
@@ -551,12 +553,12 @@ fn a_webhook_that_comes_back_goes_on_and_one_that_becomes_a_file_posts_nothing()
 }
 
 #[test]
-fn files_of_a_member_whose_disk_was_lost_are_written_again_in_their_place() {
+fn member_that_lost_its_disk_rewrites_its_files_under_the_same_names() {
     let mut first = Fixture::new(definition());
     first.rows(NOON, &["a", "b"]);
     first.rows(NOON, &["c"]);
     let base = first.directory.path().to_owned();
-    // The same rows come again, to a node that knows nothing of the files.
+    // Replays the same rows on a node that has no checkpoint for the files.
     let again = |ledger: &str| {
         let complaints = Arc::new(Mutex::new(Vec::new()));
         let operator = Operator { complaints: Arc::clone(&complaints), help: Box::new(|| false) };
@@ -569,7 +571,7 @@ fn files_of_a_member_whose_disk_was_lost_are_written_again_in_their_place() {
         second.rows(NOON, &["a", "b"]);
         second.rows(NOON, &["c"]);
     };
-    // Another node on this machine writes there: its files are left alone.
+    // While another node on this machine uses the directory, its files are left untouched.
     again("second");
     let expected = ["acct-2016-05-29-0000.csv a b c", "acct-2016-05-29-0001.csv a b c"];
     assert_eq!(first.files(""), expected);

@@ -15,7 +15,7 @@ fn named(list: &str) -> Vec<FieldItem> {
         .collect()
 }
 
-/// A file with these columns per type.
+/// Builds a file definition with these columns for each record type.
 fn acct_file(records: &[(&str, &str)]) -> AcctFile {
     let records = records.iter().map(|(kind, list)| RecordColumns {
         kind: RecordType::parse(kind).unwrap(),
@@ -47,10 +47,10 @@ fn format(file: AcctFile) -> Format {
 }
 
 fn row(format: &Format, record: &Record) -> String {
-    String::from_utf8(format.row(record, 0).expect("the file takes it")).unwrap()
+    String::from_utf8(format.row(record, 0).expect("the file accepts the record")).unwrap()
 }
 
-/// The delivery printed in the guide.
+/// The example delivery record from the PowerMTA user's guide.
 fn delivery() -> Record {
     let at = Timestamp(1_549_662_845_000);
     Record {
@@ -78,7 +78,7 @@ fn delivery() -> Record {
 #[test]
 fn a_delivery_is_written_as_in_the_guide() {
     let format = format(acct_file(&[("d", "*"), ("b", "*")]));
-    // The guide's row lacks the last column, which came later.
+    // The row in the PowerMTA guide lacks the last column, which was added later.
     let expected = "d,2019-02-08 21:54:05+0000,2019-02-08 21:54:05+0000,\
         AA-D=1181.com@bounce.bar.com,D@1181.com,,relayed,2.0.0 (success),smtp;250 DATA ok,\
         foo.int.port25.com (10.1.2.3),,api,foo.int.port25.com (127.0.0.1),smtp,10.1.2.3,10.1.2.3,\
@@ -136,7 +136,7 @@ fn each_type_fills_its_own_columns_only() {
 }
 
 #[test]
-fn a_bounce_that_came_by_mail_is_written_as_in_the_guide() {
+fn remote_bounce_is_written_as_in_the_guide() {
     let format =
         format(acct_file(&[("rb", "*"), ("f", "format,reportingMta,arf_source-ip,arf_X")]));
     let report = ReportFacts {
@@ -157,7 +157,7 @@ fn a_bounce_that_came_by_mail_is_written_as_in_the_guide() {
         report: Some(Box::new(report.clone())),
         ..Record::new(kind, Timestamp(1_291_231_484_000))
     };
-    // The guide's row lacks the last column, which came later.
+    // The row in the PowerMTA guide lacks the last column, which was added later.
     let expected = "rb,2010-12-01 19:24:44+0000,bounce@bounce.com,lksjflkj@somedomain.com,,\
         5.1.1 (bad destination mailbox address),smtp;550 5.1.1 no such local recipient,\
         mail.remotedomain.com (169.3.169.30),my.local.server.com,bad-mailbox,smtp,\
@@ -192,7 +192,7 @@ fn values_are_quoted_only_when_they_must_be() {
 }
 
 #[test]
-fn headers_and_own_fields_follow_the_configuration() {
+fn header_and_optional_fields_follow_the_configuration() {
     let mut file = acct_file(&[(
         "d",
         "header_subject,header_Subject,header_X-None,totalSecondsQueued,userString,\
@@ -276,7 +276,7 @@ fn json_lines_hold_strings_and_the_columns_of_their_type() {
 }
 
 #[test]
-fn recipients_are_hidden_in_all_columns() {
+fn recipients_are_redacted_in_all_columns() {
     let columns = "orig,rcpt,dsnDiag,header_To,queue";
     let privacy = Some(Privacy::Redacted("X".to_owned()));
     let format = format(AcctFile { privacy, ..acct_file(&[("d", columns)]) });

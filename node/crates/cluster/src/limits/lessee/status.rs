@@ -1,45 +1,45 @@
-//! What is shown of a holder, and what it forgets.
+//! Status reporting for the lessee, and cleanup of unused limits.
 
 use super::*;
 
-/// How a node stands to a limit.
+/// The source of a node's current share of a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It is the only member.
+    /// The node is the only member and has the whole limit.
     Alone,
-    /// It has a lease.
+    /// The node holds a lease.
     Granted,
-    /// It has a lease of a coordinator that does not know yet what others have.
+    /// The node holds a lease from a coordinator that is still learning what the other nodes hold.
     Learning,
-    /// It uses its part of the limit without asking.
+    /// The node uses its safe share, without coordination.
     SafeShare,
-    /// It has heard of no coordinator for so long that it may use nothing.
+    /// The node has not reached a coordinator for so long that it may use nothing.
     Nothing,
 }
 
-/// A limit, for whoever looks.
+/// The status of one limit on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sight {
-    /// Which limit.
+    /// The key that identifies the limit.
     pub key: Key,
-    /// All units of the cluster.
+    /// The limit for the whole cluster.
     pub limit: u64,
-    /// Length of the period of a rate; zero for connections.
+    /// The period of a rate limit; zero for a connection limit.
     pub period: Duration,
     /// What this node may use.
     pub granted: u64,
     /// Connections in use.
     pub used: u64,
-    /// How long it is until the next event of a rate may happen here.
+    /// For a rate limit: the time until the next event is allowed on this node.
     pub wait: Duration,
-    /// The group whose leader coordinates it.
+    /// The group whose leader coordinates the limit.
     pub group: GroupId,
-    /// How this node stands to it.
+    /// The source of this node's share.
     pub state: State,
 }
 
 impl Holder {
-    /// Forgets what nobody uses. To be called now and then.
+    /// Forgets limits that are no longer used. Call this periodically.
     pub fn tidy(&mut self, now: Instant) {
         let keys: Vec<Key> = self.records.keys().cloned().collect();
         for key in &keys {
@@ -60,7 +60,7 @@ impl Holder {
         }
     }
 
-    /// All limits that are in use here or leased, by name.
+    /// The status of all limits that are in use or leased on this node, sorted by name.
     #[must_use]
     pub fn sights(&self, now: Instant) -> Vec<Sight> {
         let sight = |record: &Record| Sight {

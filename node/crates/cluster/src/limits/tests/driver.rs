@@ -1,4 +1,4 @@
-//! Nodes that share a limit over real connections.
+//! Tests of nodes that share a limit over real connections.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ fn bound() -> Bound {
     Bound::places(Key::from_text("max-smtp-out x.example/v"), LIMIT)
 }
 
-/// What a node may use, and says that it does.
+/// Reports a node's usage and demand, and returns what it may use.
 fn share(world: &World, node: NodeId, used: u64, wanted: u64) -> u64 {
     let usage = Usage { used, wanted, wanted_until: None, busy_until: None };
     world.nodes[&node].limits.share(&bound(), usage, monotonic()).units
@@ -26,7 +26,7 @@ fn shares(world: &World, wanted: &[u64]) -> Vec<u64> {
     nodes.map(|(node, wanted)| share(world, node, 0, *wanted)).collect()
 }
 
-/// The same, and together they keep to the limit.
+/// Returns the share of each node, and asserts that their sum is within the limit.
 fn within(world: &World, wanted: &[u64]) -> Vec<u64> {
     let shares = shares(world, wanted);
     assert!(shares.iter().sum::<u64>() <= 20, "{shares:?}");
@@ -39,7 +39,7 @@ fn state(world: &World, node: NodeId) -> (State, Option<NodeId>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_divide_a_limit_and_keep_to_it_when_one_dies() {
+async fn nodes_divide_a_limit_and_stay_within_it_when_one_dies() {
     let mut world = World::founded(2).await;
     let first = NodeId(1);
     assert_eq!(share(&world, first, 0, 1), 20);
@@ -48,25 +48,25 @@ async fn nodes_divide_a_limit_and_keep_to_it_when_one_dies() {
     world.join().await;
     world.settled().await;
 
-    // Nobody needs more than its part, so that everybody has it at once.
+    // No node needs more than its safe share, so each gets it immediately.
     let sum = |shares: Vec<u64>| shares.iter().sum::<u64>();
-    world.until("everybody has a part", || sum(shares(&world, &[1, 1, 1])) == 20).await;
+    world.until("every node has its safe share", || sum(shares(&world, &[1, 1, 1])) == 20).await;
     assert_eq!(state(&world, first).0, State::SafeShare);
-    // One needs all of it, and the others nothing.
-    world.until("one node has it all", || within(&world, &[30, 0, 0])[0] >= 18).await;
+    // One node wants the whole limit and the others want nothing.
+    world.until("one node has almost the whole limit", || within(&world, &[30, 0, 0])[0] >= 18).await;
     let (state, coordinator) = state(&world, first);
     assert_eq!(state, State::Granted);
-    // Then everybody needs it.
+    // Then all nodes want the whole limit.
     world
-        .until("all have the same", || within(&world, &[30, 30, 30]).iter().all(|n| *n >= 6))
+        .until("all nodes have equal shares", || within(&world, &[30, 30, 30]).iter().all(|n| *n >= 6))
         .await;
 
-    // The node that shares it out dies.
+    // The coordinator fails.
     let victim = coordinator.unwrap();
     world.kill(victim).await;
     let left = world.ids();
     world
-        .until("another one shares it out", || {
+        .until("another node coordinates the limit", || {
             let both = within(&world, &[30, 30]);
             let coordinators = left.iter().map(|node| self::state(&world, *node).1);
             both.iter().all(|n| *n >= 6) && coordinators.flatten().all(|node| node != victim)
@@ -75,17 +75,17 @@ async fn nodes_divide_a_limit_and_keep_to_it_when_one_dies() {
     world.start(victim).await;
     world.settled().await;
     world
-        .until("all have the same again", || within(&world, &[30, 30, 30]).iter().all(|n| *n >= 6))
+        .until("all nodes have equal shares again", || within(&world, &[30, 30, 30]).iter().all(|n| *n >= 6))
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn more_than_the_own_part_comes_at_once_when_it_is_free() {
+async fn safe_share_of_a_new_limit_is_available_immediately() {
     let world = World::of(3, 1).await;
     let first = NodeId(1);
-    // The others have said that they need nothing.
-    world.until("one node has it all", || shares(&world, &[30, 0, 0])[0] >= 18).await;
-    // A second limit needs no time at all: nobody knows of it.
+    // The other nodes report no demand.
+    world.until("one node has almost the whole limit", || shares(&world, &[30, 0, 0])[0] >= 18).await;
+    // A second limit, which no coordinator knows yet, can be used without any delay.
     let other = Bound::places(Key::from_text("max-smtp-out y.example/v"), LIMIT);
     let usage = Usage { used: 0, wanted: 1, wanted_until: None, busy_until: None };
     let limits = &world.nodes[&first].limits;

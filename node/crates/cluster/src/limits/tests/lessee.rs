@@ -1,4 +1,4 @@
-//! What a node does with the answers of a coordinator.
+//! Tests of how the lessee applies a coordinator's responses.
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, NodeId};
@@ -7,11 +7,11 @@ use convoy_delivery::limits::{Bound, Key};
 use crate::limits::lessee::{Holder, State};
 use crate::limits::protocol::{Answer, Grant, LEASE};
 
-/// Limits that are leased out, as when a newsletter goes to very many domains.
+/// The number of leased limits, as when a newsletter goes to very many domains.
 const LEASES: usize = 20_000;
 
 #[test]
-fn many_leases_are_taken_before_they_run_out() {
+fn many_leases_are_applied_before_they_expire() {
     let (group, start) = (GroupId::partition(0), monotonic());
     let mut holder = Holder::new(NodeId(1), 7, 1, vec![NodeId(1), NodeId(2)]);
     let ask = holder.ask(group, start).unwrap();
@@ -32,7 +32,8 @@ fn many_leases_are_taken_before_they_run_out() {
     };
     let began = monotonic();
     assert!(holder.answer(group, &answer, start, start));
-    // Deliveries wait meanwhile. Comparing each lease with each other one takes far longer.
+    // Deliveries wait while a response is applied. A quadratic algorithm would take far longer than
+    // this.
     let took = began.elapsed();
     assert!(took < LEASE, "{took:?}");
     let sights = holder.sights(start);

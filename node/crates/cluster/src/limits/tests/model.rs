@@ -1,5 +1,6 @@
-//! Nodes, coordinators and a network that loses, delays and repeats, in one process and without a
-//! clock: what the receiver sees never exceeds a limit, and after a quiet time all of it is used.
+//! Model test of the lease protocol: a deterministic simulation of nodes, coordinators and a
+//! network that loses, delays and repeats messages. It checks that the receiver never sees a limit
+//! exceeded, and that each limit is fully used after a fault-free period.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,16 +16,16 @@ use crate::limits::lessee::Holder;
 use crate::limits::protocol::{Answer, Ask, RIGHT_COUNTED};
 
 const GROUP: GroupId = GroupId::partition(0);
-/// One step of the world.
+/// The duration of one simulation step.
 const STEP_MS: u64 = 50;
-/// How long a connection that has to end at once may take.
+/// How long a connection may take to close when it must close immediately.
 const END_MS: u64 = 1_500;
-/// Worlds of each kind; `CONVOY_SEEDS` asks for more, as `make model` does.
+/// Number of seeds per test. `CONVOY_SEEDS` overrides it, as in `make model`.
 const SEEDS: u64 = 48;
-/// Seed and number of nodes of a world whose doings are printed.
+/// The seed and node count of a simulation to trace, for debugging.
 const TRACED: Option<(u64, usize)> = None;
 
-/// `splitmix64`.
+/// A `splitmix64` random number generator.
 struct Chance(u64);
 
 impl Chance {
@@ -40,7 +41,7 @@ impl Chance {
         self.next() % n.max(1)
     }
 
-    /// True once in `n` times.
+    /// Returns true with probability 1/`n`.
     fn once_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }
@@ -51,7 +52,7 @@ struct Connection {
     told: bool,
 }
 
-/// What a node does with one limit.
+/// One node's use of one limit.
 #[derive(Default)]
 struct Line {
     demand: u64,
@@ -61,7 +62,7 @@ struct Line {
 
 struct Node {
     id: NodeId,
-    /// Its clock: where it began, and how fast it runs, in thousandths.
+    /// The node's clock: its offset, and its rate in thousandths of real time.
     clock: (Duration, u64),
     holder: Option<Holder>,
     coordinator: Option<Coordinator>,
@@ -70,10 +71,10 @@ struct Node {
     limits: Vec<u32>,
     lines: Vec<Line>,
     paused_until_ms: u64,
-    /// Connections that were open through a pause are not counted before then.
+    /// Connections that stayed open through a pause are not counted until this time.
     excused_until_ms: u64,
     next_ask_ms: u64,
-    /// An ask that is on its way, with its number, since then.
+    /// The number and send time of the request in flight.
     asking: Option<(u64, u64)>,
 }
 
@@ -89,7 +90,7 @@ struct Letter {
     words: Words,
 }
 
-/// What a limit is in the simulation.
+/// The kind of a simulated limit.
 #[derive(Clone, Copy)]
 enum Kind {
     Places,
@@ -108,7 +109,7 @@ struct World {
     cut: Vec<Vec<bool>>,
     loss: u64,
     kinds: Vec<Kind>,
-    /// Limits in force somewhere, lately: time and value.
+    /// For each limit, the values recently configured on any node, as time and value.
     in_force: Vec<VecDeque<(u64, u64)>>,
     events: Vec<VecDeque<u64>>,
     members: Vec<NodeId>,
@@ -190,7 +191,7 @@ impl World {
         self.check();
     }
 
-    /// A new leader some time after the old one was lost.
+    /// Elects a new leader some time after the old one was lost.
     fn elect(&mut self) {
         if let Some(leader) = self.leader {
             if !self.is_up(leader) {
@@ -222,14 +223,14 @@ impl World {
     }
 
     fn deliver(&mut self) {
-        // Answers to letters of this moment that stay on their node come at once, too.
+        // Two passes, so that a node's responses to its own requests arrive in the same step.
         for _ in 0..2 {
             let now_ms = self.now_ms;
             let due = self.letters.extract_if(.., |letter| letter.at_ms <= now_ms);
             let due: Vec<Letter> = due.collect();
             for letter in due {
                 if !self.is_up(letter.to) {
-                    // What came to a paused node waits for it.
+                    // Messages to a paused node are delivered when it resumes.
                     if self.nodes[letter.to].holder.is_some() {
                         let at_ms = self.nodes[letter.to].paused_until_ms;
                         self.letters.push(Letter { at_ms, ..letter });
@@ -310,7 +311,7 @@ impl World {
         }
     }
 
-    /// Opens and ends connections, and sends.
+    /// Opens and closes a node's connections, and sends its messages.
     fn work(&mut self, at: usize) {
         let now_ms = self.now_ms;
         let now = self.nodes[at].time(self.base, now_ms);
@@ -387,14 +388,14 @@ impl World {
         text
     }
 
-    /// Lines about what happens, for one world, when a failure is looked into.
+    /// Prints a trace line if this simulation is selected by `TRACED`.
     fn trace(&self, text: impl FnOnce() -> String) {
         if TRACED == Some((self.seed, self.nodes.len())) {
             println!("{:>7} {}", self.now_ms, text());
         }
     }
 
-    /// One thing that goes wrong, or another wish.
+    /// Injects a random fault or changes a node's demand.
     fn trouble(&mut self) {
         let count = self.nodes.len() as u64;
         let node = self.chance.below(count) as usize;
@@ -416,7 +417,7 @@ impl World {
             5 => self.cut.iter_mut().for_each(|row| row.fill(false)),
             6 => self.loss = [0, 0, 3, 10][self.chance.below(4) as usize],
             7 => {
-                // Another leader, though the old one lives.
+                // Change the leader although the old one is alive.
                 self.leader = None;
                 self.elect_ms = self.now_ms + 500 + self.chance.below(2000);
             }
@@ -454,7 +455,7 @@ impl World {
         }
     }
 
-    /// Everybody is there and hears everybody.
+    /// Revives all nodes and repairs the network.
     fn heal(&mut self) {
         for node in 0..self.nodes.len() {
             self.revive(node);
@@ -473,7 +474,7 @@ impl World {
         }
     }
 
-    /// The part of each limit that is used on average over so many seconds.
+    /// The average utilisation of each limit over the given number of seconds.
     fn average(&mut self, seconds: u64) -> Vec<f64> {
         let mut sums = vec![0; self.kinds.len()];
         let steps = seconds * 1000 / STEP_MS;
@@ -487,7 +488,7 @@ impl World {
         (0..sums.len()).map(|i| sums[i] as f64 / steps as f64 / limit(i)).collect()
     }
 
-    /// Lets a node hear of other members, or of other limits.
+    /// Updates the membership known to one node.
     fn set_members(&mut self, at: usize, members: &[NodeId]) {
         let now = self.nodes[at].time(self.base, self.now_ms);
         let node = &mut self.nodes[at];
@@ -499,7 +500,7 @@ impl World {
     }
 }
 
-/// Opens what may be opened, and ends what has to end.
+/// Opens as many connections as allowed, and closes those above the allowance.
 fn connect(
     holder: &mut Holder,
     bound: &Bound,
@@ -516,7 +517,7 @@ fn connect(
         let share = holder.share(bound, usage, now);
         let beyond = used.saturating_sub(share.units) as usize;
         for connection in line.open.iter_mut().rev().take(beyond).filter(|c| !c.told) {
-            // After the current message.
+            // The connection closes after its current message.
             connection.ends_ms = connection.ends_ms.min(now_ms + chance.below(4000));
             connection.told = true;
         }
@@ -532,7 +533,7 @@ fn connect(
     }
 }
 
-/// Sends what may be sent, as the book of delivery does.
+/// Sends as many messages as the rate allows, as delivery does.
 fn send(holder: &mut Holder, bound: &Bound, line: &mut Line, now: Instant) -> usize {
     let Measure::Events { step, .. } = bound.measure else { return 0 };
     let mut sent = 0;
@@ -582,7 +583,7 @@ fn seeds() -> u64 {
 }
 
 #[test]
-fn limits_hold_through_everything() {
+fn limits_hold_under_random_faults() {
     for seed in 0..seeds() {
         let mut world = World::new(seed, 2 + seed % 4, &limits());
         world.run(100, 12);
@@ -591,8 +592,8 @@ fn limits_hold_through_everything() {
 
 #[test]
 fn limits_hold_while_they_change() {
-    // In 95 a node sent at the rate of a lease from before the limit was lowered; in 151 a node was
-    // heard and heard nothing.
+    // Regression seeds. With 95, a node sent at the rate of a lease from before the limit was
+    // lowered. With 151, a node's requests arrived but its responses did not.
     for seed in (0..seeds()).chain([95, 151]) {
         let mut world = World::new(seed, 3, &limits());
         let mut due: Vec<(u64, usize, usize, u32)> = Vec::new();
@@ -637,7 +638,7 @@ fn limits_hold_while_members_come_and_go() {
     }
 }
 
-/// Demand of all nodes, of one, and of two.
+/// Sets the demand on all nodes, one node or two nodes, depending on the seed.
 fn wish(world: &mut World, seed: u64) {
     let nodes = world.nodes.len();
     for (i, node) in world.nodes.iter_mut().enumerate() {
@@ -651,7 +652,7 @@ fn wish(world: &mut World, seed: u64) {
 }
 
 #[test]
-fn after_a_quiet_time_everything_is_used() {
+fn limits_are_fully_used_after_a_fault_free_period() {
     for seed in 0..seeds() / 3 {
         let mut world = World::new(seed, 3, &limits());
         world.run(40, 12);
@@ -659,8 +660,8 @@ fn after_a_quiet_time_everything_is_used() {
         wish(&mut world, seed);
         world.run(100, 0);
         let used = world.average(60);
-        // Where units go around in turns, or one node has all, some time is lost at each turn; of
-        // seven connections one is kept for whoever takes over.
+        // Some time is lost at each handover when units rotate or one node holds the whole rate. Of
+        // seven connections, one is reserved for failover.
         let expected = [0.88, 0.78, 0.75, 0.9, 0.85, 0.5, 0.85];
         for (i, (used, expected)) in used.iter().zip(expected).enumerate() {
             assert!(*used >= expected, "seed {seed}: limit {i}: {used}\n{}", world.picture(i));
@@ -669,7 +670,7 @@ fn after_a_quiet_time_everything_is_used() {
 }
 
 #[test]
-fn a_node_alone_has_everything_at_once() {
+fn single_node_gets_the_whole_limit_immediately() {
     let mut world = World::new(1, 1, &limits());
     wish(&mut world, 0);
     let holder = world.nodes[0].holder.as_mut().unwrap();
@@ -681,9 +682,9 @@ fn a_node_alone_has_everything_at_once() {
 }
 
 #[test]
-fn the_first_connection_needs_nobody() {
+fn first_connection_needs_no_coordinator() {
     let mut world = World::new(2, 3, &limits());
-    // Long enough for everybody to have the right to safe shares.
+    // Run until every node is entitled to safe shares.
     world.run(10, 0);
     world.leader = None;
     world.elect_ms = u64::MAX;
@@ -695,7 +696,7 @@ fn the_first_connection_needs_nobody() {
 }
 
 #[test]
-fn a_dead_node_gives_its_share_back() {
+fn share_of_a_dead_node_is_reclaimed() {
     let mut world = World::new(3, 3, &limits());
     world.run(10, 0);
     world.kill(2);
@@ -707,7 +708,7 @@ fn a_dead_node_gives_its_share_back() {
 }
 
 #[test]
-fn what_a_dead_coordinator_granted_goes_on() {
+fn leases_survive_the_failure_of_their_coordinator() {
     let mut world = World::new(4, 3, &limits());
     world.run(10, 0);
     world.nodes[1].lines[0].demand = 200;
@@ -726,7 +727,7 @@ fn what_a_dead_coordinator_granted_goes_on() {
 }
 
 #[test]
-fn who_takes_over_from_a_node_that_used_everything_begins_at_once() {
+fn successor_of_a_node_that_used_the_whole_limit_starts_immediately() {
     for seed in 0..seeds() {
         let minute = Kind::Rate { period: Duration::from_secs(60) };
         let limits = [(Kind::Places, 12), (minute, 900), (Kind::Places, 5)];
@@ -747,8 +748,9 @@ fn who_takes_over_from_a_node_that_used_everything_begins_at_once() {
             assert!(!world.nodes[other].lines[0].open.is_empty(), "seed {seed}: {other}");
         }
         assert_eq!(world.events[1].back(), Some(&world.now_ms), "seed {seed}: nothing is sent");
-        assert_eq!(world.used[2], 1, "seed {seed}: of five connections one is kept ready");
-        // Its lease is over then; its safe share stays its own for a minute more.
+        assert_eq!(world.used[2], 1, "seed {seed}: one of five connections is reserved for failover");
+        // By then the dead node's lease has expired, but its safe share stays reserved for another
+        // minute.
         world.run(9, 0);
         assert!(world.used[2] >= 3, "seed {seed}: {} of five", world.used[2]);
     }

@@ -1,11 +1,12 @@
-//! The second copy of the identity files, and the decision which copy to believe.
+//! Redundancy for the identity files: a second copy, and the logic that decides which copy to
+//! trust.
 //!
-//! `identity.copy` holds all three files under one checksum, and `identity.json` holds a checksum of
-//! each of them. Either side can therefore be verified alone and can restore the other.
+//! `identity.copy` holds all three files under one checksum, and `identity.json` holds a checksum
+//! of each of them. Either side can therefore be verified on its own and can restore the other.
 //!
-//! A release that does not know the copy rewrites `identity.json`, without checksums, whenever it
-//! writes any of the files. Such an `identity.json` marks the copy as outdated, not the files as
-//! damaged.
+//! An older release that is unaware of the copy rewrites `identity.json` without checksums whenever
+//! it writes any of the files. Such an `identity.json` means that the copy is outdated, not that
+//! the files are damaged.
 
 use std::path::Path;
 use std::{fs, io};
@@ -15,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::{AUTHORITY, FilesError, IDENTITY, Kept, OWN, PENDING, card_object, parse};
 
-/// The name of the copy.
+/// The file name of the second copy.
 pub(super) const COPY: &str = "identity.copy";
 
 const MISSING: &str = "the file is missing";
@@ -24,7 +25,7 @@ const MISMATCH: &str = "checksum mismatch";
 /// A damaged file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
-    /// Its name in the directory.
+    /// The file's name within the directory.
     pub name: &'static str,
     pub problem: String,
 }
@@ -33,19 +34,20 @@ pub(crate) struct Fault {
 pub(crate) struct Inspection {
     pub kept: Kept,
     pub faults: Vec<Fault>,
-    /// A write was interrupted, or an older release wrote the files.
+    /// Whether the files need rewriting, because a write was interrupted or an older release wrote
+    /// them.
     pub is_outdated: bool,
 }
 
 /// Validates files that have no checksums.
 pub(crate) type Validate = fn(&Kept) -> Result<(), Fault>;
 
-/// The content of a file, or why it has none.
+/// The content of a file, or the damage that prevents reading it.
 type Content = Result<String, Fault>;
 
 struct SecondCopy {
     kept: Kept,
-    /// The files were being replaced with this content.
+    /// Whether the files were in the middle of being replaced with this content.
     writing: bool,
 }
 
@@ -80,7 +82,8 @@ fn fault(name: &'static str, problem: impl Into<String>) -> Fault {
     Fault { name, problem: problem.into() }
 }
 
-/// Reads and verifies the directory without changing it; none when the node belongs to no cluster.
+/// Reads and verifies the directory without changing it. Returns `None` if the node belongs to no
+/// cluster.
 pub(crate) fn inspect(
     directory: &Path,
     validate: Validate,
@@ -92,7 +95,8 @@ pub(crate) fn inspect(
     let has_no_copy = is_missing(&copy);
     if has_no_copy && is_missing(&files.identity) {
         let is_empty = is_missing(&files.own) && is_missing(&files.authority);
-        // An older release writes `identity.json` last when it joins.
+        // An older release writes `identity.json` last, so a pending key means that its join was
+        // interrupted.
         if is_empty || directory.join(PENDING).exists() {
             return Ok(None);
         }
@@ -106,7 +110,7 @@ pub(crate) fn inspect(
     decided.map(Some).map_err(|(original, copy)| beyond_repair(directory, &original, &copy))
 }
 
-/// The error holds the fault of an original and that of the copy.
+/// The error holds the damage of an original file and that of the copy.
 type Decision = Result<Inspection, (Fault, Fault)>;
 
 fn decide(files: &Originals, copy: Result<SecondCopy, Fault>) -> Decision {
@@ -131,7 +135,7 @@ fn decide_without_checksums(
 ) -> Decision {
     match (files.kept().and_then(|kept| validate(&kept).map(|()| kept)), copy) {
         (Ok(kept), _) => Ok(Inspection { kept, faults: Vec::new(), is_outdated: true }),
-        // An earlier certificate is better than none: the node renews it when it is due.
+        // An older certificate is better than none: the node renews it when it is due.
         (Err(original), Ok(SecondCopy { kept, .. })) => {
             Ok(Inspection { kept, faults: vec![original], is_outdated: true })
         }
@@ -159,7 +163,8 @@ struct Originals {
 }
 
 impl Originals {
-    /// Damage cannot turn a file with checksums into exactly the text of one without.
+    /// Whether an older release wrote the files. This is safe to test by content, because damage
+    /// cannot turn a file with checksums into the exact text of one without.
     fn is_of_older_release(&self, has_no_copy: bool) -> bool {
         let Ok(text) = &self.identity else { return false };
         let Ok(card) = parse(text) else { return false };
@@ -204,7 +209,7 @@ fn parse_copy(text: &str) -> Result<SecondCopy, Fault> {
     let (_, body) = verified.ok_or_else(|| fault(COPY, MISMATCH))?;
     let object: Value = serde_json::from_str(body).unwrap_or_default();
     let file = |name: &str| {
-        object[name].as_str().ok_or_else(|| fault(COPY, format!("it does not hold {name}")))
+        object[name].as_str().ok_or_else(|| fault(COPY, format!("the copy does not contain {name}")))
     };
     let kept = Kept {
         card: parse(file(IDENTITY)?).map_err(|what| fault(COPY, what))?,
@@ -214,11 +219,12 @@ fn parse_copy(text: &str) -> Result<SecondCopy, Fault> {
     Ok(SecondCopy { kept, writing: object["writing"] == true })
 }
 
-/// Errors that say nothing about the content, such as wrong permissions, are not damage.
+/// Reads a file. Errors that do not concern its content, such as wrong permissions, are not treated
+/// as damage.
 fn content(directory: &Path, name: &'static str) -> Result<Content, FilesError> {
     let path = directory.join(name);
     match fs::read(&path) {
-        Ok(bytes) => Ok(String::from_utf8(bytes).map_err(|_| fault(name, "it is not text"))),
+        Ok(bytes) => Ok(String::from_utf8(bytes).map_err(|_| fault(name, "the file is not valid UTF-8"))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Err(fault(name, MISSING))),
         Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => {
             Ok(Err(fault(name, error.to_string())))

@@ -55,7 +55,7 @@ impl Member {
         ALL.map(|name| fs::read(self.path(name)).unwrap())
     }
 
-    /// Starts the node; gives the damage that it reports.
+    /// Opens the credentials as at startup, and returns the reported damage.
     fn start(&self) -> Result<Vec<(String, Repair)>, String> {
         let damage = DamageLog::default();
         let opened = Credentials::open_reporting(self.spool.path(), damage.clone());
@@ -63,7 +63,7 @@ impl Member {
         Ok(reported(&damage))
     }
 
-    /// Writes `identity.json` as a release without the copy does.
+    /// Rewrites `identity.json` without checksums, as an older release does.
     fn strip_checksums(&self) {
         let card = read(&self.directory()).unwrap().unwrap().card;
         fs::write(self.path(IDENTITY), format!("{:#}\n", card_object(&card))).unwrap();
@@ -89,7 +89,7 @@ const FAULTS: [fn(&Path); 4] = [
 ];
 
 #[test]
-fn any_one_damaged_file_is_named_and_restored() {
+fn any_single_damaged_file_is_reported_and_restored() {
     let member = Member::new();
     let good = member.contents();
     assert_eq!(member.start(), Ok(vec![]));
@@ -101,7 +101,7 @@ fn any_one_damaged_file_is_named_and_restored() {
 }
 
 #[test]
-fn no_flipped_bit_in_the_identity_passes_for_an_older_release() {
+fn flipped_bit_is_never_mistaken_for_an_older_release() {
     let member = Member::new();
     let good = fs::read(member.path(IDENTITY)).unwrap();
     for bit in 0..good.len() * 8 {
@@ -121,7 +121,8 @@ fn a_node_with_both_copies_damaged_refuses_to_start() {
             fault(&member.path(name));
             fault(&member.path(COPY));
             let refusal = member.start().unwrap_err();
-            // A flipped bit in a checksum makes the file that it covers the suspect.
+            // If the flipped bit is in a checksum, the error names the file that the checksum
+            // covers.
             assert!(refusal.contains(name) || name == IDENTITY, "{refusal}");
             assert!(refusal.contains("--replaces"), "{refusal}");
         }
@@ -135,9 +136,9 @@ fn files_of_an_older_release_are_not_damage() {
     member.strip_checksums();
     fs::remove_file(member.path(COPY)).unwrap();
     assert_eq!(member.start(), Ok(vec![]));
-    assert!(member.contents() == earlier, "the copy is made");
+    assert!(member.contents() == earlier, "the second copy is created");
 
-    // After a downgrade, the certificate is renewed and the copy is not.
+    // After a downgrade, a renewal updates the certificate but not the second copy.
     member.renew();
     let renewed = member.contents();
     member.strip_checksums();
@@ -152,7 +153,7 @@ fn a_member_of_an_older_release_without_its_identity_is_not_a_new_node() {
     fs::remove_file(member.path(COPY)).unwrap();
     fs::remove_file(member.path(IDENTITY)).unwrap();
     assert!(member.start().unwrap_err().contains("identity.json: the file is missing"));
-    // Unless it was interrupted while it joined.
+    // It does count as a new node if its join was interrupted.
     fs::write(member.path(PENDING), "key").unwrap();
     assert!(read(&member.directory()).unwrap().is_none());
 }

@@ -27,7 +27,7 @@ impl Trial {
         Self { world, names, server }
     }
 
-    /// The policies of a node that has just been started.
+    /// Creates the policy cache of a freshly started node.
     fn policies(&self, node: u64) -> Arc<Policies> {
         let file = self.server.authorities.display();
         let text = format!("https-ca-file {file}\nmta-sts-port {}", self.server.port);
@@ -47,7 +47,8 @@ impl Trial {
     }
 }
 
-/// Mode and version; `-` for none, the result type for a failure.
+/// Looks up the test domain. Returns the policy's mode and ID, `-` if there is none, or the result
+/// type of a failure.
 async fn asked(policies: &Policies) -> String {
     match policies.policy_for("good.test").await {
         StsAnswer::None => "-".to_owned(),
@@ -57,16 +58,16 @@ async fn asked(policies: &Policies) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_policy_is_fetched_once_for_all_nodes_and_kept() {
+async fn policy_is_fetched_once_and_cached_for_all_nodes() {
     let trial = Trial::new(2).await;
     let (first, second) = (trial.policies(1), trial.policies(2));
     assert_eq!(asked(&first).await, "enforce 1");
-    trial.world.until("the other node has it", || second.kept("good.test").is_some()).await;
+    trial.world.until("the other node has the policy", || second.kept("good.test").is_some()).await;
     assert_eq!(asked(&second).await, "enforce 1");
-    assert_eq!(asked(&trial.policies(1)).await, "enforce 1", "a restart forgets nothing");
+    assert_eq!(asked(&trial.policies(1)).await, "enforce 1", "the policy survives a restart");
     assert_eq!(trial.requests(), 1);
 
-    // Who takes the record away, or stops the web server, does not get rid of it.
+    // Removing the DNS record or stopping the web server does not remove the cached policy.
     for gone in [Ok(&["v=spf1"][..]), Err(DnsError::NoSuchDomain), temporary()] {
         trial.names.set(RECORD, gone);
         assert_eq!(asked(&second).await, "enforce 1");
@@ -75,9 +76,9 @@ async fn a_policy_is_fetched_once_for_all_nodes_and_kept() {
     trial.server.answers("500 Oh", "text/plain", "");
     assert_eq!(asked(&second).await, "enforce 1");
     assert_eq!(asked(&second).await, "enforce 1");
-    assert_eq!(trial.requests(), 2, "a fetch that failed is not repeated at once");
+    assert_eq!(trial.requests(), 2, "a failed fetch is not retried immediately");
 
-    // A newer one takes its place, wherever it is asked for.
+    // A newer policy replaces the cached one on all nodes.
     trial.server.answers("200 OK", "text/plain", TESTING);
     assert_eq!(asked(&first).await, "testing 2");
     let told = async {
@@ -85,7 +86,7 @@ async fn a_policy_is_fetched_once_for_all_nodes_and_kept() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(PATIENCE, told).await.expect("the other node is told");
+    timeout(PATIENCE, told).await.expect("the other node gets the new policy");
     assert_eq!(trial.requests(), 3);
 }
 
@@ -94,7 +95,7 @@ fn temporary() -> Result<&'static [&'static str], DnsError> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_record_or_a_policy_there_is_none() {
+async fn domain_without_a_record_or_policy_file_has_no_policy() {
     let trial = Trial::new(1).await;
     let policies = trial.policies(1);
     for record in [Ok(&[][..]), Err(DnsError::NoRecords), temporary()] {
@@ -108,7 +109,7 @@ async fn without_a_record_or_a_policy_there_is_none() {
     assert_eq!(asked(&policies).await, "sts-policy-fetch-error");
     assert_eq!(asked(&policies).await, "sts-policy-fetch-error");
     assert_eq!(trial.requests(), 1);
-    // An operator does not wait until it is tried again.
+    // An operator's refresh bypasses the cached failure.
     trial.server.answers("200 OK", "text/plain", ENFORCE);
     let fetched = policies.refresh("good.test").await.unwrap().unwrap();
     assert_eq!(fetched.mode, Mode::Enforce);
@@ -116,7 +117,7 @@ async fn without_a_record_or_a_policy_there_is_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_who_ask_at_once_wait_for_one_fetch() {
+async fn concurrent_lookups_share_one_fetch() {
     let trial = Trial::new(1).await;
     let policies = trial.policies(1);
     let answers = futures_util::future::join_all((0..50).map(|_| asked(&policies))).await;
@@ -125,22 +126,22 @@ async fn many_who_ask_at_once_wait_for_one_fetch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fetch_that_nobody_waits_for_takes_no_place() {
+async fn abandoned_fetch_completes_and_frees_its_slot() {
     let trial = Trial::new(1).await;
     let policies = trial.policies(1);
-    drop(policies.fetch_once("good.test", "1".to_owned()).expect("there is a place"));
+    drop(policies.fetch_once("good.test", "1".to_owned()).expect("a fetch slot is free"));
     let ended = async {
         while !policies.fetching.lock().is_empty() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(PATIENCE, ended).await.expect("the place is free again");
+    timeout(PATIENCE, ended).await.expect("the slot is released");
     assert_eq!(asked(&policies).await, "enforce 1");
-    assert_eq!(trial.requests(), 1, "it was of use all the same");
+    assert_eq!(trial.requests(), 1, "the abandoned fetch filled the cache");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn policies_are_fetched_anew_when_half_their_time_is_over() {
+async fn policies_are_refreshed_halfway_through_their_lifetime() {
     let trial = Trial::new(1).await;
     let policies = trial.policies(1);
     assert_eq!(asked(&policies).await, "enforce 1");
@@ -148,9 +149,9 @@ async fn policies_are_fetched_anew_when_half_their_time_is_over() {
     let week = Duration::from_secs(604_800);
     let mut tried = HashMap::new();
     policies.renew_due(kept.fetched_at + week / 3, &mut tried).await;
-    assert_eq!(trial.requests(), 1, "there is time enough");
+    assert_eq!(trial.requests(), 1, "the policy is not due for a refresh yet");
     policies.renew_due(kept.fetched_at + week * 2 / 3, &mut tried).await;
     policies.renew_due(kept.fetched_at + week * 2 / 3, &mut tried).await;
-    assert_eq!(trial.requests(), 2, "and only once in a while");
+    assert_eq!(trial.requests(), 2, "the refresh is not repeated immediately");
     assert!(policies.kept("good.test").unwrap().fetched_at > kept.fetched_at);
 }

@@ -1,4 +1,4 @@
-//! A day's counts as a report. Pure.
+//! The TLSRPT report builder: turns a day's counts into a report. It does no I/O.
 
 use convoy_config::settings::TlsReporting;
 use convoy_state::meta::model::tls::{
@@ -6,23 +6,23 @@ use convoy_state::meta::model::tls::{
 };
 use convoy_tlsrpt::{Failure, PolicyReport, Report};
 
-/// Seconds of a day.
+/// Seconds per day.
 const DAY_S: u64 = 86_400;
 
-/// First and last second of a UTC day, since 1970.
+/// The first and last second of a UTC day, as Unix times.
 #[must_use]
 pub fn seconds_of(day: u32) -> (u64, u64) {
     let start = day_start(day).as_secs();
     (start, start + DAY_S - 1)
 }
 
-/// RFC 3339, in UTC.
+/// Formats a Unix time as RFC 3339 in UTC.
 fn date_time(seconds: u64) -> String {
     let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
     jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX).to_string()
 }
 
-/// The report of a domain and day.
+/// Builds the report for one domain and day.
 #[must_use]
 pub fn report(day: &TlsDay, reporting: &TlsReporting, id: String) -> Report {
     let (start, end) = seconds_of(day.day);

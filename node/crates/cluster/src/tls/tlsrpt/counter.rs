@@ -1,4 +1,5 @@
-//! Counts what sessions tell, and hands it to the meta group in batches.
+//! TLSRPT counters: counts the TLS results of delivery sessions and flushes them to the meta group
+//! in batches.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,14 +22,14 @@ use tracing::{debug, warn};
 
 use super::TELL_EVERY;
 
-/// Domains that wait to be told of; events of more are not counted.
+/// Maximum number of domains with unflushed counts. Events for further domains are not counted.
 const DOMAINS: usize = 10_000;
-/// Domains in one batch.
+/// Maximum number of domains in one batch.
 const BATCH: usize = 64;
-/// A batch that is not answered is told again later.
+/// Timeout for flushing a batch, which is then retried later.
 const TELL_MAX: Duration = Duration::from_secs(10);
 
-/// Counts on this node.
+/// The TLSRPT counters of this node.
 pub struct Counter {
     meta: Arc<dyn Meta>,
     config: Arc<ArcSwap<Config>>,
@@ -37,17 +38,17 @@ pub struct Counter {
     telling: tokio::sync::Mutex<Telling>,
 }
 
-/// What is on its way.
+/// The state of the flush in progress.
 #[derive(Default)]
 struct Telling {
-    /// Number of the last batch.
+    /// The sequence number of the last batch.
     sequence: u64,
-    /// A batch that is told until it is answered; its counts are nowhere else.
+    /// The batch that is resent until it is acknowledged. It holds the only copy of its counts.
     batch: Vec<TlsDay>,
 }
 
 impl Counter {
-    /// Counts nothing yet.
+    /// Creates an empty counter.
     #[must_use]
     pub fn new(meta: Arc<dyn Meta>, config: Arc<ArcSwap<Config>>) -> Arc<Self> {
         Arc::new(Self {
@@ -59,7 +60,7 @@ impl Counter {
         })
     }
 
-    /// Counts an event of a day.
+    /// Counts an event for the given day.
     pub(super) fn count(&self, day: u32, event: TlsEvent) {
         let domain = event.domain.clone();
         let mut days = self.days.lock();
@@ -73,7 +74,7 @@ impl Counter {
         add(known, vec![counts(event)]);
     }
 
-    /// Tells every few seconds. Runs until aborted.
+    /// Flushes the counts every few seconds. Runs until aborted.
     pub async fn run(self: Arc<Self>) {
         let mut tick = interval(TELL_EVERY);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -82,12 +83,12 @@ impl Counter {
             self.tell().await;
             let lost = self.lost.swap(0, Ordering::Relaxed);
             if lost > 0 {
-                warn!("{lost} sessions are missing in TLS reports: too many domains at once");
+                warn!("{lost} sessions will be missing from TLS reports: too many domains at once");
             }
         }
     }
 
-    /// Tells everything that was counted so far, if the meta group can be reached.
+    /// Flushes all counts so far to the meta group, if it is reachable.
     pub async fn tell(&self) {
         let mut telling = self.telling.lock().await;
         loop {
@@ -102,12 +103,14 @@ impl Counter {
             let change = Change::tls_counts(self.meta.me(), sequence, telling.batch.clone());
             match timeout(TELL_MAX, self.meta.change(change)).await {
                 Ok(Ok(Changed::Done)) => telling.batch.clear(),
-                // It was added when its answer got lost.
+                // The batch was already added by an attempt whose response was lost.
                 Ok(Ok(Changed::Number(last))) if last == sequence => telling.batch.clear(),
-                // The clock has gone back since.
+                // The clock has gone backwards since an earlier batch, so retry with a higher
+                // number.
                 Ok(Ok(Changed::Number(last))) => telling.sequence = last + 1,
                 Ok(Ok(Changed::Refused) | Err(_)) | Err(_) => {
-                    debug!("counts for TLS reports wait: the meta group does not answer");
+                    debug!("cannot flush the counts for TLS reports, will retry: the meta group \
+                         does not respond");
                     return;
                 }
             }
@@ -117,7 +120,8 @@ impl Counter {
     fn take(&self) -> Vec<TlsDay> {
         let mut days = self.days.lock();
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        // A day holds the text of its domain's policies, which may be long.
+        // Limit the bytes as well, because an entry contains the domain's policy texts, which may
+        // be long.
         while batch.len() < BATCH
             && bytes < SPLIT_BYTES
             && let Some((_, day)) = days.pop_first()
@@ -137,7 +141,7 @@ impl TlsReports for Counter {
     }
 }
 
-/// One session as counts.
+/// Converts the event of one session to counts.
 fn counts(event: TlsEvent) -> TlsPolicyCounts {
     let (kind, strings, mx) = match &event.policy {
         PolicyUsed::Sts(Some(policy)) => {

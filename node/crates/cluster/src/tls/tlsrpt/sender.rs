@@ -1,10 +1,10 @@
-//! Sends the report of every domain and day that is over, once.
+//! The TLSRPT sender: sends one report per domain and completed day.
 //!
-//! Only the leader of the meta group does. It claims a report before it sends it, under the id of
-//! the message that carries it; whoever takes over looks for a message of that id before it sends
-//! the report itself. Web servers cannot be asked whether they have a report. One that may have
-//! it, since the node died after sending it or the answer got lost, is sent it once more, under the
-//! same report id, and then no more.
+//! It is active only on the leader of the meta group. Before sending a report, the leader claims it
+//! under the ID of the message that will carry it, and a successor checks for that message before
+//! sending the report again. A web server cannot be asked whether it has a report. If it may have
+//! it, because the node failed after posting or the response was lost, the report is posted at most
+//! once more, with the same report ID.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,61 +26,63 @@ use tracing::{debug, info};
 use super::builder;
 use super::transport::{Parcel, Untaken};
 
-/// Between looks for reports to be sent.
+/// How often to check for due reports.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
-/// Reports of one look.
+/// Maximum number of reports sent in one pass.
 const REPORTS: usize = 200;
-/// What was counted last has come by then.
+/// Delay after the end of a day, by which all its counts have been flushed.
 const SETTLED: Duration = Duration::from_secs(600);
-/// Reports are spread over so many milliseconds, so that receivers get them not all at midnight.
+/// Reports are spread over this many milliseconds, so that receivers do not get them all at
+/// midnight.
 const SPREAD_MS: u64 = 4 * 3_600_000;
-/// A claim is good for so long; also the time between two tries.
+/// How long a claim is valid, which is also the retry interval.
 const CLAIM: Duration = Duration::from_secs(15 * 60);
-/// Sendings whose answer nobody heard; after these, web servers are sent the report no more.
+/// Maximum number of attempts with an unknown outcome, after which the report is no longer posted
+/// to web servers.
 const SILENCES: u32 = 2;
-/// A report that nobody took so long after it was due is given up.
+/// A report that has not been accepted this long after it was due is abandoned.
 const TRY_FOR: Duration = Duration::from_secs(24 * 3600);
 
-/// What it is given.
+/// The dependencies of the TLS report sender.
 pub struct Surroundings {
-    /// Where counts and claims are.
+    /// The meta group, which stores counts and claims.
     pub meta: Arc<dyn Meta>,
-    /// Where mail goes.
+    /// The queue to which report messages are submitted.
     pub inbox: Arc<dyn Inbox>,
-    /// Where mail is looked for.
+    /// Used to check whether a report's message is already in the queue.
     pub inspect: Arc<dyn Inspect>,
-    /// The resolver.
+    /// The DNS resolver.
     pub dns: Arc<dyn Resolve>,
-    /// Asks web servers.
+    /// The HTTPS client.
     pub web: Arc<Web>,
     /// The running configuration.
     pub config: Arc<ArcSwap<Config>>,
 }
 
-/// Sends reports.
+/// Sends TLS reports.
 pub struct Maker {
     around: Surroundings,
 }
 
-/// Why a report was not previewed.
+/// The reason why a report cannot be previewed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoPreview {
-    /// The configuration says no.
+    /// TLS reporting is disabled in the configuration.
     #[error("TLS reports are switched off (tls-report)")]
     Off,
-    /// Nothing was counted.
+    /// No sessions were counted for the domain on that day.
     #[error("nothing was counted for {0} on that day")]
     Nothing(String),
 }
 
 impl Maker {
-    /// Sends nothing yet.
+    /// Creates the sender. It sends nothing until `run` is called.
     #[must_use]
     pub fn new(around: Surroundings) -> Arc<Self> {
         Arc::new(Self { around })
     }
 
-    /// Looks for reports to be sent, every minute. Runs until aborted.
+    /// Checks for due reports every minute. Runs until aborted.
     pub async fn run(self: Arc<Self>) {
         let mut tick = interval(LOOK_EVERY);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -90,7 +92,7 @@ impl Maker {
         }
     }
 
-    /// Sends what is due, if this node leads the meta group.
+    /// Sends the reports that are due, if this node leads the meta group.
     pub(super) async fn look(&self, now: Timestamp) {
         let config = self.around.config.load_full();
         let Some(reporting) = &config.server.tls_report else { return };
@@ -106,16 +108,17 @@ impl Maker {
         }
     }
 
-    /// What was counted.
+    /// The stored counts for a domain and day.
     pub async fn counted(&self, day: u32, domain: &str) -> Option<TlsDay> {
         let found = self.around.meta.tls_days((day, domain.to_owned()), 1).await;
         found.into_iter().next().filter(|row| row.day == day && row.domain == domain)
     }
 
-    /// The report of a day as it would be sent now, as JSON.
+    /// Returns a day's report as JSON, as it would be sent now.
     ///
     /// # Errors
-    /// When there is nothing to report.
+    ///
+    /// Fails if reporting is disabled or there is nothing to report.
     pub async fn preview(&self, day: u32, domain: &str) -> Result<String, NoPreview> {
         let config = self.around.config.load_full();
         let reporting = config.server.tls_report.as_ref().ok_or(NoPreview::Off)?;
@@ -137,7 +140,7 @@ impl Maker {
             Ok(records) => places(records.iter().map(String::as_str)),
             Err(DnsError::NoSuchDomain | DnsError::NoRecords) => Vec::new(),
             Err(DnsError::Temporary(_)) if late => Vec::new(),
-            Err(DnsError::Temporary(why)) => return debug!("TLS report of {domain} waits: {why}"),
+            Err(DnsError::Temporary(why)) => return debug!("TLS report of {domain} is deferred: {why}"),
         };
         let Some(row) = self.claim((day, domain), now).await else { return };
         if wanted.is_empty() {
@@ -157,7 +160,7 @@ impl Maker {
         self.settle((day, domain), sent, late || hopeless).await;
     }
 
-    /// Notes what became of a report, or leaves it for another try.
+    /// Records the outcome of a report, or leaves it for a retry.
     async fn settle(&self, key: (u32, &str), sent: Sent, last: bool) {
         let Sent { taken, untaken, unheard } = sent;
         let untaken = untaken.join("; ");
@@ -168,7 +171,7 @@ impl Maker {
             }
             (true, _) if last => self.end(key, &format!("given up: {untaken}")).await,
             (true, _) => {
-                info!("TLS report of {} is tried again: {untaken}", key.1);
+                info!("TLS report of {} will be retried: {untaken}", key.1);
                 if !unheard {
                     self.note(Change::untaken_report(key, self.around.meta.me())).await;
                 }
@@ -176,7 +179,7 @@ impl Maker {
         }
     }
 
-    /// Claims a report; gives what it is made of.
+    /// Claims a report and returns its counts.
     async fn claim(&self, (day, domain): (u32, &str), now: Timestamp) -> Option<TlsDay> {
         let id = MessageId::new(now, rand::random());
         let me = self.around.meta.me();
@@ -192,14 +195,15 @@ impl Maker {
         self.note(Change::end_report(key, self.around.meta.me(), outcome)).await;
     }
 
-    /// Notes what became of a report for whoever looks next.
+    /// Stores the state of a report in the meta group, for later passes and later leaders.
     async fn note(&self, change: Change) {
         if let Err(error) = self.around.meta.change(change).await {
-            debug!("what became of a TLS report is not noted: {error}");
+            debug!("cannot record the outcome of a TLS report: {error}");
         }
     }
 
-    /// Sends to all places, to web servers only if `posts`.
+    /// Sends the report to all its destinations. HTTPS destinations are skipped unless `posts` is
+    /// true.
     async fn deliver(&self, parcel: &Parcel<'_>, wanted: &[Place], posts: bool) -> Sent {
         let mut sent = Sent::default();
         let authorities = &parcel.config.server.https_ca_file;
@@ -232,14 +236,14 @@ impl Maker {
     }
 }
 
-/// What became of a report at the places that want it.
+/// The outcome of a report at its destinations.
 #[derive(Default)]
 struct Sent {
-    /// Places that took it.
+    /// The destinations that accepted the report.
     taken: Vec<String>,
-    /// Those that did not, and why.
+    /// The destinations that did not accept it, each with the reason.
     untaken: Vec<String>,
-    /// Of these, one may have it all the same.
+    /// Whether one of the failed destinations may have received the report anyway.
     unheard: bool,
 }
 
@@ -256,7 +260,8 @@ impl Sent {
     }
 }
 
-/// When the report of a day is sent: some time after its end, and not all at once.
+/// When a day's report is due: shortly after the end of the day, plus an offset that spreads the
+/// reports out.
 fn due_at(day: u32, domain: &str) -> Timestamp {
     let hash = u64::from(crc32fast::hash(format!("{day}/{domain}").as_bytes()));
     day_start(day.saturating_add(1)) + SETTLED + Duration::from_millis(hash % SPREAD_MS)

@@ -1,4 +1,4 @@
-//! The ways by which a report leaves: a mail in the queue, or a web server.
+//! Transports for TLS reports: a message submitted to the queue, or an HTTPS POST.
 
 use std::path::PathBuf;
 
@@ -16,19 +16,19 @@ use convoy_tlsrpt::{Report, carry};
 
 use super::builder::seconds_of;
 
-/// Bytes of a web server's answer that are read.
+/// Maximum number of bytes read from a web server's response.
 const ANSWER_MAX: usize = 64 << 10;
 
-/// Why a web server did not take a report, as a phrase.
+/// The reason why a web server did not accept a report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Untaken {
-    /// It has it not.
+    /// The server definitely does not have the report.
     Surely(String),
-    /// It was sent, and the answer is not known.
+    /// The report was sent, but the outcome is unknown.
     Maybe(String),
 }
 
-/// A report on its way.
+/// A report that is ready to be sent.
 pub(super) struct Parcel<'a> {
     pub(super) config: &'a Config,
     pub(super) reporting: &'a TlsReporting,
@@ -40,7 +40,8 @@ pub(super) struct Parcel<'a> {
 }
 
 impl Parcel<'_> {
-    /// The report as a message to these addresses; none when none of them can be written to.
+    /// Builds a message that carries the report to these addresses. Returns `None` if none of them
+    /// is usable.
     pub(super) fn mail(&self, to: &[String]) -> Option<Submission> {
         let read = |text: &String| Address::parse(text).ok().filter(Address::is_ascii);
         let recipients: Vec<Recipient> =
@@ -75,16 +76,17 @@ impl Parcel<'_> {
         Envelope {
             size_bytes: body.len() as u64,
             suppress_dsn: true,
-            // A report on broken encryption must not wait for it.
+            // A report about broken TLS must be deliverable without TLS.
             require_tls: RequireTls::NotRequired,
             ..Envelope::new(self.id, self.now, sender, recipients)
         }
     }
 
-    /// Hands the report to a web server.
+    /// Posts the report to a web server.
     ///
     /// # Errors
-    /// Why it was not taken.
+    ///
+    /// Returns the reason why the report was not accepted.
     pub(super) async fn post(
         &self,
         web: &Web,

@@ -9,11 +9,12 @@ use crate::files::memory_disk::MemoryDisk;
 use crate::files::writer::{Job, Marks, Patience, Place};
 
 const NOON: u64 = 1_464_523_200_000; // 2016-05-29 12:00:00 UTC
-/// Entries that have rows, and all. The last ones are a chance to move files.
+/// `ROWS` of the `ALL` entries have rows. The remaining empty entries allow pending moves to
+/// complete.
 const ROWS: u64 = 14;
 const ALL: u64 = 16;
 
-/// Tries again what fails, or does not.
+/// A retry policy that either always retries or never does.
 struct Tries(bool);
 
 impl Patience for Tries {
@@ -45,7 +46,8 @@ fn open(
     Ok(archive)
 }
 
-/// An entry with a row about this recipient; some do more.
+/// Applies an entry with one row for this recipient. Entry 9 also marks a batch as posted, and
+/// entry 11 rotates.
 fn apply(archive: &mut Archive<MemoryDisk>, index: u64, rcpt: &str) -> Result<(), MachineError> {
     let now = Timestamp(NOON + 1000 * index.min(ROWS));
     let record =
@@ -69,8 +71,8 @@ fn apply(archive: &mut Archive<MemoryDisk>, index: u64, rcpt: &str) -> Result<()
     })
 }
 
-/// Starts and applies entries up to `upto`. The store writes its state after every fourth one, and
-/// begins behind that the next time.
+/// Opens the writer and applies entries up to `upto`. The simulated store writes its state after
+/// every fourth entry, and the next run resumes from there.
 fn run(disk: &MemoryDisk, written: &mut u64, upto: u64) -> Result<(), MachineError> {
     let files = vec![
         wire::AcctFile { max_size_bytes: 40, ..file("full.csv") },
@@ -96,14 +98,14 @@ fn files(disk: &MemoryDisk) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn a_crash_at_any_moment_leaves_every_row_once() {
+fn crash_at_any_point_leaves_every_row_exactly_once() {
     let whole = MemoryDisk::new(0);
     run(&whole, &mut 0, ALL).unwrap();
     let expected = files(&whole);
     let is_there = |name: &str| expected.contains_key(&Path::new("/base").join(name));
     assert!(is_there("full-2016-05-29-0001.csv") && is_there("done/moved-2016-05-29-0002.csv"));
     assert!(is_there("hook-2016-05-29-0001.csv") && !is_there("hook-2016-05-29-0000.csv"));
-    // The process is killed, starts again, and then the power fails.
+    // The process is killed and restarted, and then the power fails.
     for killed in [0, 3, 10] {
         for step in 0.. {
             let (disk, mut written) = (MemoryDisk::new(step), 0);
@@ -114,10 +116,10 @@ fn a_crash_at_any_moment_leaves_every_row_once() {
             if failed {
                 run(&disk, &mut written, ALL).unwrap();
             }
-            assert_eq!(files(&disk), expected, "killed after {killed}, no power at step {step}");
+            assert_eq!(files(&disk), expected, "killed after entry {killed}, power failure at step {step}");
             if !failed {
                 done.unwrap();
-                assert!(step > 30, "{step} steps are too few to tell");
+                assert!(step > 30, "{step} steps are too few for a meaningful test");
                 break;
             }
         }
@@ -136,11 +138,11 @@ fn rows_of_many_entries_are_synced_together() {
     assert_eq!(disk.syncs(), before);
     archive.settle().unwrap();
     archive.settle().unwrap();
-    assert_eq!(disk.syncs(), before + 3, "the file and both slots of the ledger");
+    assert_eq!(disk.syncs(), before + 3, "one sync for the file and one for each checkpoint slot");
 }
 
 #[test]
-fn rows_that_a_failed_sync_has_lost_are_written_again() {
+fn rows_lost_by_a_failed_fsync_are_rewritten() {
     let disk = MemoryDisk::new(1);
     let mut archive = open(&disk, vec![file("long.csv")], true).unwrap();
     for index in 1..=4 {
@@ -153,7 +155,7 @@ fn rows_that_a_failed_sync_has_lost_are_written_again() {
 }
 
 #[test]
-fn who_takes_a_file_away_holds_up_nothing() {
+fn removing_the_open_file_does_not_block_writing() {
     let mut disk = MemoryDisk::new(1);
     let mut archive = open(&disk, vec![file("long.csv")], false).unwrap();
     apply(&mut archive, 1, "a").unwrap();
@@ -166,7 +168,7 @@ fn who_takes_a_file_away_holds_up_nothing() {
 }
 
 #[test]
-fn rows_that_wait_to_be_synced_do_not_fill_the_memory() {
+fn memory_for_unsynced_rows_is_bounded() {
     let disk = MemoryDisk::new(1);
     let mut archive = open(&disk, vec![file("long.csv")], false).unwrap();
     for index in 1..=8 {

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use super::*;
 use crate::testing::World;
 
-/// A meta group whose next answer is lost, after it has done what was asked.
+/// A meta group that applies the next change but loses the response.
 struct Lossy(Arc<Queue>, AtomicBool);
 
 impl Meta for Lossy {
@@ -61,7 +61,7 @@ fn config(text: &str) -> Arc<ArcSwap<Config>> {
     Arc::new(ArcSwap::from_pointee(Config::from_text(text).unwrap()))
 }
 
-/// Successes and failures of all rows.
+/// The total successes and failures of all stored days.
 async fn sums(queue: &Queue) -> (u64, u64) {
     let days = queue.tls_days((0, String::new()), 10_000).await;
     let policies = days.iter().flat_map(|day| &day.policies);
@@ -69,7 +69,7 @@ async fn sums(queue: &Queue) -> (u64, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_add_up_and_a_lost_answer_counts_nothing_twice() {
+async fn counts_of_all_nodes_add_up_and_a_lost_response_counts_nothing_twice() {
     let world = World::of(3, 1).await;
     let lossy = |node| Arc::new(Lossy(world.queue(NodeId(node)).clone(), AtomicBool::new(true)));
     let counters: Vec<_> =
@@ -81,7 +81,7 @@ async fn nodes_add_up_and_a_lost_answer_counts_nothing_twice() {
         let result = ResultType::ValidationFailure;
         counter.note(event("b.test", Outcome::Failure { result, detail: String::new() }));
         counter.tell().await;
-        // What is counted meanwhile goes with the next batch.
+        // Events counted in the meantime go into the next batch.
         counter.note(event("c.test", Outcome::Success));
         counter.tell().await;
         counter.tell().await;
@@ -99,7 +99,7 @@ async fn nodes_add_up_and_a_lost_answer_counts_nothing_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switch_decides_and_memory_is_bounded() {
+async fn counting_requires_tls_report_and_memory_is_bounded() {
     let world = World::of(1, 1).await;
     let queue = world.queue(NodeId(1)).clone();
     let off = Counter::new(queue.clone(), config(""));
@@ -118,7 +118,7 @@ async fn a_switch_decides_and_memory_is_bounded() {
 async fn a_clock_that_went_back_loses_nothing() {
     let world = World::of(1, 1).await;
     let queue = world.queue(NodeId(1)).clone();
-    // A run of this node whose clock was a year ahead.
+    // Simulate an earlier run of this node with its clock a year ahead.
     let ahead = Timestamp::now().0 + 31_536_000_000;
     let told = queue.change(Change::tls_counts(NodeId(1), ahead, Vec::new())).await;
     assert_eq!(told, Ok(Changed::Done));

@@ -45,7 +45,7 @@ impl Trial {
         let world = World::of(nodes, 1).await;
         let server = WebServer::start(&["reports.receiver.test"]).await;
         server.answers("200 OK", "text/plain", "");
-        // Long over, so that every report of it is due.
+        // Use a day that ended long enough ago for all its reports to be due.
         let day = day_of(Timestamp::now()) - 2;
         Self { world, names: Arc::default(), server, day }
     }
@@ -84,7 +84,7 @@ impl Trial {
         self.world.leader(GroupId::META).unwrap()
     }
 
-    /// Two sessions that went well and one that did not, counted on the first node.
+    /// Counts two successful sessions and one failed session on the first node.
     async fn counted(&self) {
         let counter = self.counter(1);
         counter.count(self.day, event("mx1.receiver.test", Outcome::Success));
@@ -95,7 +95,7 @@ impl Trial {
         self.world.converged().await;
     }
 
-    /// Within the day in which a report is tried.
+    /// A time within the report's retry period.
     fn in_time(&self) -> Timestamp {
         due_at(self.day, DOMAIN) + Duration::from_secs(1)
     }
@@ -108,7 +108,7 @@ impl Trial {
         }
     }
 
-    /// Senders, recipients and texts of the messages that wait.
+    /// The sender, recipients and content of each queued message.
     async fn messages(&self) -> Vec<(String, Vec<String>, Vec<u8>)> {
         let mut found = Vec::new();
         for node in self.world.ids() {
@@ -125,7 +125,7 @@ impl Trial {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_node_sends_one_mail_that_others_can_read() {
+async fn one_node_sends_one_report_message_that_an_independent_parser_accepts() {
     let trial = Trial::new(2).await;
     trial.names.set(RECORD, Ok(&["v=TLSRPTv1; rua=mailto:a@receiver.test,mailto:b@other.test"]));
     trial.counted().await;
@@ -150,7 +150,7 @@ async fn one_node_sends_one_mail_that_others_can_read() {
     assert_eq!(python(body), PYTHON_SAYS);
 }
 
-/// Another implementation reads it with nothing but its standard library.
+/// An independent parser that uses only Python's standard library.
 const PYTHON: &str = r#"
 import email, email.policy, gzip, json, sys
 mail = email.message_from_bytes(sys.stdin.buffer.read(), policy=email.policy.default)
@@ -202,7 +202,7 @@ async fn a_report_that_was_sent_before_its_node_died_is_not_sent_again() {
     trial.counted().await;
     let (leader, day) = (trial.leader(), trial.day);
     let dead = trial.world.ids().into_iter().find(|node| *node != leader).unwrap();
-    // The other node has claimed it and sent it, and has not lived to say so.
+    // The other node claimed and sent the report, but failed before recording that.
     let claimed = Timestamp::now() - Duration::from_secs(3600);
     let id = MessageId::new(claimed, 5);
     let claim = Change::claim_report((day, DOMAIN), dead, claimed, id);
@@ -230,7 +230,7 @@ async fn a_report_that_was_sent_before_its_node_died_is_not_sent_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn web_servers_get_the_report_and_are_asked_again_for_a_day() {
+async fn report_is_posted_to_web_servers_and_retried_for_a_day() {
     let trial = Trial::new(1).await;
     let place = format!("https://reports.receiver.test:{}/v1?x=1", trial.server.port);
     trial.names.set(RECORD, Ok(&[&format!("v=TLSRPTv1; rua={place}")]));
@@ -240,7 +240,7 @@ async fn web_servers_get_the_report_and_are_asked_again_for_a_day() {
     let mut now = trial.in_time();
     maker.look(now).await;
     maker.look(now).await;
-    assert_eq!(trial.server.requests.lock().len(), 1, "not before the claim has ended");
+    assert_eq!(trial.server.requests.lock().len(), 1, "no retry before the claim has expired");
     assert!(trial.outcome().contains("Claimed"), "{}", trial.outcome());
     now = now + CLAIM;
     trial.server.answers("201 Created", "text/plain", "");
@@ -256,7 +256,7 @@ async fn web_servers_get_the_report_and_are_asked_again_for_a_day() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_web_server_that_may_have_the_report_is_sent_it_once_more_at_most() {
+async fn report_with_an_unknown_outcome_is_posted_at_most_once_more() {
     let trial = Trial::new(1).await;
     let place = format!("https://reports.receiver.test:{}/v1", trial.server.port);
     trial.names.set(RECORD, Ok(&[&format!("v=TLSRPTv1; rua={place}")]));
@@ -269,18 +269,18 @@ async fn a_web_server_that_may_have_the_report_is_sent_it_once_more_at_most() {
         now = now + CLAIM;
         trial.server.requests.lock().len()
     };
-    // It says that it has not taken it: that may go on.
+    // A definite rejection can be retried any number of times.
     for posts in 1..=3 {
         assert_eq!(look().await, posts);
     }
-    // It takes it, and nobody hears of that: as when the node dies.
+    // The server receives the report but the response is lost, as when the node fails.
     trial.server.answer.lock().clear();
     assert_eq!((look().await, look().await, look().await), (4, 5, 5));
     assert_eq!(trial.outcome(), format!("given up: {place}: sent 2 times, never answered"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_report_that_nobody_takes_or_wants_ends() {
+async fn undeliverable_or_unwanted_report_is_closed() {
     let trial = Trial::new(1).await;
     trial.counted().await;
     let maker = trial.maker(trial.leader());
