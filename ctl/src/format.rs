@@ -12,7 +12,8 @@ pub(crate) fn plain(text: &str) -> String {
 
 /// Parses a duration such as `4d12h`, `90m` or `300s`. A bare number means seconds.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("`{text}` is not a duration: write, for example, 30s, 15m, 12h or 4d12h");
+    let wrong =
+        || format!("`{text}` is not a duration: write, for example, 30s, 15m, 12h or 4d12h");
     let mut total: u64 = 0;
     let mut number: Option<u64> = None;
     for c in text.chars() {

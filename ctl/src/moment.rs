@@ -110,7 +110,9 @@ mod tests {
             assert_eq!(moment(text).ok(), expected, "{text}");
         }
         let now = Timestamp::now().as_second();
-        let Ok(Moment::Second(then)) = moment("1h30m") else { panic!("an age should parse to a timestamp") };
+        let Ok(Moment::Second(then)) = moment("1h30m") else {
+            panic!("an age should parse to a timestamp")
+        };
         assert!((0..60).contains(&(then + 5400 - now)), "{then}");
     }
 

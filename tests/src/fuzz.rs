@@ -56,7 +56,9 @@ pub fn feed(name: &str, feed: Feed<'_>, mut target: impl FnMut(&[u8])) {
         if ran.is_err() || at.elapsed() > SLOWEST {
             let number = first + fed;
             let shown = input.escape_ascii().to_string();
-            eprintln!("{name}: CONVOY_FUZZ_SEED={seed} CONVOY_FUZZ_FROM={number} generates\n{shown}");
+            eprintln!(
+                "{name}: CONVOY_FUZZ_SEED={seed} CONVOY_FUZZ_FROM={number} generates\n{shown}"
+            );
         }
         if let Err(panic) = ran {
             resume_unwind(panic);

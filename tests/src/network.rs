@@ -45,7 +45,8 @@ impl Network {
         }
         // A sandbox may forbid namespaces even for root.
         let probe = format!("{PREFIX}{}p", std::process::id());
-        ip(&["netns", "add", &probe]).map_err(|error| format!("cannot create a network namespace: {error:#}"))?;
+        ip(&["netns", "add", &probe])
+            .map_err(|error| format!("cannot create a network namespace: {error:#}"))?;
         let rules = in_space(&probe, &["nft", "list", "ruleset"]);
         ip(&["netns", "del", &probe]).map_err(|error| format!("{error:#}"))?;
         rules.map_err(|error| format!("cannot use the packet filter: {error:#}"))

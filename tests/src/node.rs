@@ -358,5 +358,7 @@ pub async fn eventually<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) 
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, waiting).await.with_context(|| format!("timed out waiting for {what}"))
+    tokio::time::timeout(PATIENCE, waiting)
+        .await
+        .with_context(|| format!("timed out waiting for {what}"))
 }

@@ -173,7 +173,8 @@ impl Receiver {
 
 impl Desk {
     fn happens(&self, share: f64) -> bool {
-        share > 0.0 && self.rng.lock().expect("the lock is not poisoned").random_bool(share.min(1.0))
+        share > 0.0
+            && self.rng.lock().expect("the lock is not poisoned").random_bool(share.min(1.0))
     }
 
     fn manner(&self) -> Manner {

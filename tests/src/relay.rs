@@ -140,7 +140,8 @@ pub fn certificates(work: &Path) -> Result<()> {
         std::fs::write(&key, &identity.key_pem)?;
         std::fs::set_permissions(&key, PermissionsExt::from_mode(0o640))?;
         // Exim reads the client's key as its own user.
-        chown(&key, None, Some(EXIM_GROUP)).context("tests with third-party servers require root")?;
+        chown(&key, None, Some(EXIM_GROUP))
+            .context("tests with third-party servers require root")?;
     }
     Ok(())
 }

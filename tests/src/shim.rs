@@ -91,7 +91,10 @@ impl Control {
     /// Fails if the node was not started with the library.
     pub fn of(directory: &Path) -> Result<Self> {
         let path = directory.join("chaos-control");
-        let file = File::options().write(true).open(path).context("the node was not started with the fault injection library")?;
+        let file = File::options()
+            .write(true)
+            .open(path)
+            .context("the node was not started with the fault injection library")?;
         Ok(Self { file })
     }
 
@@ -139,7 +142,8 @@ pub struct Loss {
 ///
 /// Fails if a file cannot be read or truncated.
 pub fn cut_power(directory: &Path) -> Result<Loss> {
-    let log = fs::read(directory.join("chaos-synced")).context("the node was not started with the fault injection library")?;
+    let log = fs::read(directory.join("chaos-synced"))
+        .context("the node was not started with the fault injection library")?;
     let mut synced = HashMap::new();
     for record in log.as_chunks::<24>().0 {
         let word = |n: usize| record[n * 8..].first_chunk().map_or(0, |b| u64::from_ne_bytes(*b));

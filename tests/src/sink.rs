@@ -420,7 +420,10 @@ impl Session<'_> {
         if take_one(&self.log.silences_left) {
             std::future::pending::<()>().await;
         }
-        stream.write_all(b"250 2.0.0 taken\r\n").await.context("cannot send the reply to the message")?;
+        stream
+            .write_all(b"250 2.0.0 taken\r\n")
+            .await
+            .context("cannot send the reply to the message")?;
         Ok(true)
     }
 }

@@ -180,7 +180,8 @@ fn step(line: &str) -> Result<Step> {
         "@early" => Step::Early,
         "@tls" => Step::Tls((!rest.is_empty()).then(|| rest.to_owned())),
         "@cram-md5" => {
-            let (user, password) = rest.split_once(' ').context("@cram-md5 needs a user and a password")?;
+            let (user, password) =
+                rest.split_once(' ').context("@cram-md5 needs a user and a password")?;
             Step::CramMd5 { user: user.to_owned(), password: password.to_owned() }
         }
         "@messages" => Step::Messages(rest.parse()?),

@@ -76,7 +76,8 @@ async fn idle_clients_on_all_listeners_do_not_block_mail() -> Result<()> {
     }
     sink.wait_for(40).await;
     let open =
-        std::fs::read_dir(format!("/proc/{}/fd", node.pid().context("the node has exited")?))?.count();
+        std::fs::read_dir(format!("/proc/{}/fd", node.pid().context("the node has exited")?))?
+            .count();
     ensure!(open + 24 <= limit, "{open} of {limit} descriptors are open");
     drop((idle, operators, sender));
     node.stop().await

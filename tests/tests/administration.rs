@@ -235,7 +235,10 @@ async fn a_standalone_node_reports_its_cluster_status() -> Result<()> {
         ensure!(status.contains(expected), "no {expected:?} in\n{status}");
     }
     let refused = node.mtactl(&["cluster", "drain", "n1"]).await;
-    ensure!(refused.is_err_and(|e| e.to_string().contains("cluster init")), "`cluster drain` succeeded on a standalone node");
+    ensure!(
+        refused.is_err_and(|e| e.to_string().contains("cluster init")),
+        "`cluster drain` succeeded on a standalone node"
+    );
     node.stop().await
 }
 

@@ -76,7 +76,10 @@ fn drive(server: &mut Server, pieces: &[Vec<u8>]) -> Vec<Incoming> {
                         assert!(!line.contains(char::is_control));
                     }
                     Action::StartTls => {
-                        assert!(input.is_empty(), "leftover plaintext would be treated as encrypted input");
+                        assert!(
+                            input.is_empty(),
+                            "leftover plaintext would be treated as encrypted input"
+                        );
                         let (protocol, cipher) = ("TLSv1.3".to_owned(), "x".to_owned());
                         let (client_certificate, certificate_user) = (None, None);
                         let tls = Tls { protocol, cipher, client_certificate, certificate_user };

@@ -130,7 +130,10 @@ async fn a_matching_reply_throttles_the_queue_until_backoff_expires() -> Result<
     let arrived = seen.arrived.iter().filter(|at| in_time(at)).count();
     ensure!((2..=RATE * 6 + 1).contains(&arrived), "{arrived} in {slow_for:?}");
     let most = seen.opened.iter().map(|(_, open)| *open).max();
-    ensure!(most > Some(1) && most <= Some(4), "after back-off, 2 to 4 concurrent connections are expected: {most:?}");
+    ensure!(
+        most > Some(1) && most <= Some(4),
+        "after back-off, 2 to 4 concurrent connections are expected: {most:?}"
+    );
 
     let log = node.log();
     let entered = log.lines().find(|line| line.contains("x.example/{default}: backoff mode until"));
@@ -160,7 +163,10 @@ async fn backoff_mode_and_its_reason_survive_a_kill() -> Result<()> {
         assert_eq!(after[field], before[field], "{field}");
     }
     provider.arrive(1, &node).await?;
-    ensure!(provider.look(|seen| seen.arrived.len()) == 1, "the back-off rate allows only one message per hour");
+    ensure!(
+        provider.look(|seen| seen.arrived.len()) == 1,
+        "the back-off rate allows only one message per hour"
+    );
     // An operator can override the mode.
     node.mtactl(&["set", "queue", "x.example/*", "--mode=normal"]).await?;
     provider.arrive(20, &node).await?;

@@ -43,7 +43,11 @@ fn check(outcome: &Outcome) -> Result<()> {
     let judgement = outcome.judgement.as_ref().map_err(|why| anyhow!("{name}: {why}"))?;
     let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();
     ensure!(broken.is_empty(), "{name}: {}\n{:?}", broken.join("\n"), judgement.figures);
-    ensure!(judgement.figures.accepted > 20, "{name}: too little mail was accepted: {:?}", judgement.figures);
+    ensure!(
+        judgement.figures.accepted > 20,
+        "{name}: too little mail was accepted: {:?}",
+        judgement.figures
+    );
     Ok(())
 }
 

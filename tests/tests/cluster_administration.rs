@@ -135,7 +135,10 @@ async fn drain_transfer_and_remove_work_from_any_node() -> Result<()> {
     .await?;
 
     let refused = cluster.mtactl(0, &["cluster", "remove", "n3"]).await;
-    let said = refused.err().context("a removal that leaves two nodes succeeded without --yes")?.to_string();
+    let said = refused
+        .err()
+        .context("a removal that leaves two nodes succeeded without --yes")?
+        .to_string();
     ensure!(said.contains("2 node(s) are left") && said.contains("--yes"), "{said}");
 
     cluster.mtactl(0, &["cluster", "remove", "n3", "--yes"]).await?;

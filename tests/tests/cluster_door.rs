@@ -158,7 +158,7 @@ async fn a_node_with_an_existing_spool_cannot_join() -> Result<()> {
     configure(two.path(), "")?;
     Node::restart(two.path()).await?.stop().await?;
     let refused = fails_to_join(two.path(), address, &token).await?;
-    ensure!(refused.contains("mail may be in it"), "{refused}");
+    ensure!(refused.contains("may contain mail"), "{refused}");
     first.stop().await
 }
 

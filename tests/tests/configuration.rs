@@ -62,7 +62,10 @@ async fn a_failed_reload_keeps_the_old_configuration_and_a_good_one_takes_effect
         let line = text.lines().rfind(|line| line.trim_start().starts_with("max-smtp-out "));
         line.unwrap_or_default().trim().to_owned()
     };
-    ensure!(setting(&node.mtactl(&settings).await?).contains('7'), "the initial configuration is not in effect");
+    ensure!(
+        setting(&node.mtactl(&settings).await?).contains('7'),
+        "the initial configuration is not in effect"
+    );
 
     let config = directory.path().join("config");
     let before = std::fs::read_to_string(&config)?;
@@ -70,11 +73,17 @@ async fn a_failed_reload_keeps_the_old_configuration_and_a_good_one_takes_effect
     let refused = node.mtactl(&["reload"]).await;
     let said = format!("{refused:?}");
     ensure!(refused.is_err() && said.contains("config:"), "{said}");
-    ensure!(setting(&node.mtactl(&settings).await?).contains('7'), "the failed reload replaced the old configuration");
+    ensure!(
+        setting(&node.mtactl(&settings).await?).contains('7'),
+        "the failed reload replaced the old configuration"
+    );
 
     std::fs::write(&config, before.replace("max-smtp-out 7", "max-smtp-out 9"))?;
     node.mtactl(&["reload"]).await?;
-    ensure!(setting(&node.mtactl(&settings).await?).contains('9'), "the new configuration is not in effect");
+    ensure!(
+        setting(&node.mtactl(&settings).await?).contains('9'),
+        "the new configuration is not in effect"
+    );
 
     let elsewhere = before.replace("/spool\n", "/spool-of-tomorrow\n");
     ensure!(elsewhere != before, "{before}");

@@ -163,6 +163,10 @@ async fn dane_verification_agrees_with_postfix() -> Result<()> {
         assert_eq!(ours, theirs, "{} {:?}: {said}", case.server, case.records);
         taken += usize::from(ours);
     }
-    ensure!(taken > 3 && taken < cases.len() - 3, "{taken} of {} servers were verified", cases.len());
+    ensure!(
+        taken > 3 && taken < cases.len() - 3,
+        "{taken} of {} servers were verified",
+        cases.len()
+    );
     Ok(())
 }

@@ -89,6 +89,9 @@ async fn retries_continue_across_a_restart_until_the_message_bounces() -> Result
     assert_eq!(bounce["dsnStatus"], "4.2.2 (mailbox full)");
     assert_eq!(bounce["dsnDiag"], "smtp;452 4.2.2 mailbox full");
     let messages = sink.wait_for(2).await;
-    ensure!(messages[1].recipients[0].contains("sender@client.example"), "only the DSN may be sent after the restart");
+    ensure!(
+        messages[1].recipients[0].contains("sender@client.example"),
+        "only the DSN may be sent after the restart"
+    );
     node.stop().await
 }

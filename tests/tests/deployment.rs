@@ -141,8 +141,14 @@ async fn licence_notices_cover_all_libraries() -> Result<()> {
     ] {
         ensure!(text.contains(part), "{part} is missing");
     }
-    ensure!(!text.contains("GNU GENERAL PUBLIC LICENSE"), "RocksDB is used under its other licence, not the GPL");
-    ensure!(directory.path().join("rust-library.html").exists(), "the Rust standard library's notices are missing");
+    ensure!(
+        !text.contains("GNU GENERAL PUBLIC LICENSE"),
+        "RocksDB is used under its other licence, not the GPL"
+    );
+    ensure!(
+        directory.path().join("rust-library.html").exists(),
+        "the Rust standard library's notices are missing"
+    );
     Ok(())
 }
 

@@ -82,7 +82,8 @@ async fn signatures_verify_for_all_canonicalizations_bodies_and_key_types() -> R
     }
     let forms = ["relaxed/relaxed", "relaxed/simple", "simple/relaxed", "simple/simple"];
     for (n, form) in forms.iter().enumerate() {
-        let (headers, body) = form.split_once('/').context("expected header/body canonicalization")?;
+        let (headers, body) =
+            form.split_once('/').context("expected header/body canonicalization")?;
         config += &format!(
             "<domain to{n}.example>\n dkim-headers-canon {headers}\n dkim-body-canon {body}\n \
              dkim-add-timestamp yes\n dkim-expire-after 7d\n dkim-headers X-Folded, X-Twice\n \
@@ -126,7 +127,10 @@ async fn signatures_verify_for_all_canonicalizations_bodies_and_key_types() -> R
 }
 
 fn replace_first(text: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
-    let at = text.windows(from.len()).position(|part| part == from).expect("the pattern occurs in the text");
+    let at = text
+        .windows(from.len())
+        .position(|part| part == from)
+        .expect("the pattern occurs in the text");
     [&text[..at], to, &text[at + from.len()..]].concat()
 }
 
@@ -301,7 +305,8 @@ async fn dkim_check_compares_dns_records_with_the_keys() -> Result<()> {
     let missing = &workshop.records["b._domainkey.shop.example"];
     assert_eq!(lines[4], format!("b._domainkey.shop.example. IN TXT ( \"{missing}\" )"));
     let none = node.mtactl(&["dkim", "check", "other.example"]).await;
-    let none = format!("{:#}", none.err().context("the check succeeded for a domain without a key")?);
+    let none =
+        format!("{:#}", none.err().context("the check succeeded for a domain without a key")?);
     ensure!(none.contains("no domain-key fits other.example"), "{none}");
     node.stop().await
 }
@@ -338,8 +343,8 @@ async fn check_config_reports_unusable_keys() -> Result<()> {
         "short: the RSA key has 768 bits; DKIM needs at least 1024",
         "text: no private key in this file",
         "gone: No such file or directory",
-        "receivers refuse rsa-sha1",
-        "`dk-sign` has no effect: receivers no longer look at DomainKeys",
+        "receivers reject rsa-sha1",
+        "`dk-sign` has no effect: receivers no longer check DomainKeys",
     ] {
         ensure!(said.contains(part), "no {part:?} in\n{said}");
     }

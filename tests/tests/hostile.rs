@@ -129,7 +129,9 @@ async fn stalled_tls_handshakes_do_not_block_other_clients() -> Result<()> {
         Client::connect_tls(encrypted, "localhost", trusting).await
     };
     // Well below the timeout after which the node disconnects the stalled clients.
-    tokio::time::timeout(Duration::from_secs(15), started).await.context("the handshake was starved by the stalled clients")??;
+    tokio::time::timeout(Duration::from_secs(15), started)
+        .await
+        .context("the handshake was starved by the stalled clients")??;
     drop((waiting, silent));
     node.stop().await
 }

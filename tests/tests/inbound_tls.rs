@@ -138,9 +138,14 @@ async fn cert_reload_reports_errors() -> Result<()> {
     let said = node.mtactl(&["cert", "reload"]).await?;
     ensure!(said.contains("n1: in use"), "{said}");
     std::fs::remove_file(&path)?;
-    let Err(refused) = node.mtactl(&["cert", "reload"]).await else { bail!("the reload did not fail") };
+    let Err(refused) = node.mtactl(&["cert", "reload"]).await else {
+        bail!("the reload did not fail")
+    };
     let refused = refused.to_string();
-    ensure!(refused.contains("the old ones stay") && refused.contains("one.pem"), "{refused}");
+    ensure!(
+        refused.contains("keeping the old certificates") && refused.contains("one.pem"),
+        "{refused}"
+    );
     let (good, said) = s_client(&node, "").await?;
     ensure!(good && subject(&said) == "CN = mta.example", "{said}");
     // Once the file is back, a reload reads it, even with the same name as before.
@@ -417,7 +422,8 @@ async fn testssl(directory: &Path, way: &[&str], port: u16) -> Result<Vec<String
     ensure!(known, "expected testssl.sh {TESTSSL_VERSION}, found: {version}");
     let words = [&start[..], &words].concat();
     let judging = try_run("env", &words);
-    let (_, said) = timeout(Duration::from_secs(300), judging).await.context("testssl timed out")??;
+    let (_, said) =
+        timeout(Duration::from_secs(300), judging).await.context("testssl timed out")??;
     let text = std::fs::read_to_string(&report).with_context(|| said.clone())?;
     let findings: Vec<Value> = serde_json::from_str(&text).with_context(|| said.clone())?;
     ensure!(findings.len() > 40, "testssl ran too few checks:\n{said}");

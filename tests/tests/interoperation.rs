@@ -86,7 +86,12 @@ impl Site {
     }
 
     fn logs(&self) -> String {
-        format!("the node's log:\n{}\nthe log of {:?}:\n{}", self.node.log(), self.make, self.relay.log())
+        format!(
+            "the node's log:\n{}\nthe log of {:?}:\n{}",
+            self.node.log(),
+            self.make,
+            self.relay.log()
+        )
     }
 
     /// Waits until the message for this address reaches the sink, and returns it.
@@ -164,7 +169,9 @@ async fn comes_in(site: &Site) -> Result<()> {
     // node afterwards.
     if send(site.relay_port, "user@wrong.in.test").await? == 250 {
         let refused = async || site.relay.log().contains(site.make.refusal()).then_some(());
-        eventually("the relay to reject the certificate", refused).await.with_context(|| site.logs())?;
+        eventually("the relay to reject the certificate", refused)
+            .await
+            .with_context(|| site.logs())?;
     }
     Ok(())
 }

@@ -48,7 +48,11 @@ async fn a_node_killed_under_load_maintains_the_invariants() -> Result<()> {
     trial.cluster.restart(0).await?;
     let sent = source.finish().await;
     let missing = trial.settle(&sent, Duration::from_secs(60)).await;
-    ensure!(missing.is_empty(), "recipients without a final result: {missing:?}\n{}", trial.cluster.logs());
+    ensure!(
+        missing.is_empty(),
+        "recipients without a final result: {missing:?}\n{}",
+        trial.cluster.logs()
+    );
 
     let judgement = judge(&trial.history(sent).await?, Tolerance::default());
     let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();

@@ -83,7 +83,7 @@ async fn proxy_protocol_v1_and_v2_work_with_starttls_and_implicit_tls() -> Resul
     let (good, said) =
         try_run("swaks", &[&base[..], &["127.0.0.1", "--port", &port]].concat()).await?;
     ensure!(!good && !said.contains("<-  220"), "{said}");
-    ensure!(node.log().contains("it is no proxy-trusted-source"), "{}", node.log());
+    ensure!(node.log().contains("not a proxy-trusted-source"), "{}", node.log());
     node.stop().await
 }
 

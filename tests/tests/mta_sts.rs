@@ -55,12 +55,12 @@ impl Trial {
 async fn a_policy_is_fetched_cached_across_a_restart_and_removed() -> Result<()> {
     let trial = Trial::new("").await?;
     let shown = trial.node.mtactl(&["sts", "show"]).await?;
-    ensure!(shown == "No MTA-STS policy is kept.\n", "{shown}");
+    ensure!(shown == "No MTA-STS policy is cached.\n", "{shown}");
     let fetched = trial.node.mtactl(&["sts", "refresh", "good.test"]).await?;
     ensure!(fetched.contains("enforce  20261125"), "{fetched}");
     ensure!(fetched.contains("mx: *.good.test"), "{fetched}");
     let none = trial.node.mtactl(&["sts", "refresh", "none.test"]).await?;
-    ensure!(none == "none.test announces no MTA-STS policy.\n", "{none}");
+    ensure!(none == "none.test publishes no MTA-STS policy.\n", "{none}");
     let bad = trial.node.mtactl(&["sts", "refresh", "bad.test"]).await;
     let bad = format!("{:#}", bad.err().context("a wrong certificate was accepted")?);
     ensure!(bad.contains("certificate does not verify"), "{bad}");

@@ -155,7 +155,10 @@ async fn verp_default_applies_to_smtp_and_pickup() -> Result<()> {
         let path = format!("news-{to}=x.example@client.example");
         assert_eq!(node.row("d", &format!("{to}@x.example")).await?["orig"], path);
     }
-    eventually("the pickup file to be removed", async || (!place.join("in/1").exists()).then_some(())).await?;
+    eventually("the pickup file to be removed", async || {
+        (!place.join("in/1").exists()).then_some(())
+    })
+    .await?;
     let messages = sink.wait_for(5).await;
     assert_eq!(messages.len(), 5, "{messages:?}");
     for message in &messages {

@@ -71,8 +71,10 @@ async fn pickup_files_are_submitted_and_invalid_ones_moved_aside() -> Result<()>
     }
     eventually("the broken file", async || names(&place.join("bad")).contains("3").then_some(()))
         .await?;
-    eventually("the other files to be removed", async || names(&place.join("in")).is_empty().then_some(()))
-        .await?;
+    eventually("the other files to be removed", async || {
+        names(&place.join("in")).is_empty().then_some(())
+    })
+    .await?;
     let log = node.log();
     ensure!(log.contains("neither x-sender and x-receiver lines nor SMTP commands"), "{log}");
     node.stop().await
@@ -98,7 +100,9 @@ async fn kills_during_pickup_lose_and_duplicate_no_message() -> Result<()> {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(60), waiting).await.context("no files are being picked up")?;
+        tokio::time::timeout(Duration::from_secs(60), waiting)
+            .await
+            .context("no files are being picked up")?;
         node.kill().await?;
         node = Node::restart(place).await?;
     }

@@ -65,8 +65,14 @@ async fn a_password_reset_overtakes_a_newsletter() -> Result<()> {
 
     provider.arrive(LETTERS + 1, &node).await?;
     let mut recipients = provider.recipients();
-    let place = recipients.iter().position(|to| to.contains("ann@")).context("the password reset did not arrive")?;
-    ensure!(place < LETTERS / 2, "{place} newsletter messages were delivered before the password reset");
+    let place = recipients
+        .iter()
+        .position(|to| to.contains("ann@"))
+        .context("the password reset did not arrive")?;
+    ensure!(
+        place < LETTERS / 2,
+        "{place} newsletter messages were delivered before the password reset"
+    );
     recipients.sort();
     recipients.dedup();
     assert_eq!(recipients.len(), LETTERS + 1, "each recipient must be delivered exactly once");

@@ -71,7 +71,11 @@ async fn postfix_receives_over_tls_and_rejected_recipients_bounce() -> Result<()
     assert_eq!(bounced["bounceCat"], "bad-mailbox");
     ensure!(bounced["dsnStatus"].starts_with("5.1.1 (bad destination mailbox"), "{bounced:?}");
     let queued_as = find("user@sink.example")?["dsnDiag"].clone();
-    assert_eq!(queued_as, find("other@sink.example")?["dsnDiag"], "both recipients must be in one transaction");
+    assert_eq!(
+        queued_as,
+        find("other@sink.example")?["dsnDiag"],
+        "both recipients must be in one transaction"
+    );
     node.stop().await?;
     postfix.stop().await
 }

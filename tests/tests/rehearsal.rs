@@ -28,7 +28,10 @@ async fn the_sink_discards_or_rejects_mail_as_configured() -> Result<()> {
          dummy-smtp-has-pipelining yes\ndummy-smtp-has-verp yes\ndummy-smtp-port {port}\n"
     );
     let node = Node::start(directory.path(), &config).await?;
-    ensure!(node.listeners.len() == 1, "the dummy service must not be reported as an SMTP listener");
+    ensure!(
+        node.listeners.len() == 1,
+        "the dummy service must not be reported as an SMTP listener"
+    );
     let mut greeting = String::new();
     let stream = TcpStream::connect(("127.0.0.1", port)).await?;
     BufReader::new(stream).read_line(&mut greeting).await?;

@@ -164,7 +164,10 @@ async fn redirect(node: &Node, sink: &Sink) -> Result<()> {
     let stored = node.mtactl(&["config", "show"]).await?;
     let port = regex::Regex::new(r"\]:\d+")?;
     let text = port.replace(&stored, format!("]:{}", sink.address.port()));
-    ensure!(text.contains(&shared_config(sink.address.port())), "the stored configuration is not the expected one: {stored}");
+    ensure!(
+        text.contains(&shared_config(sink.address.port())),
+        "the stored configuration is not the expected one: {stored}"
+    );
     let path = node.directory.join("cluster.conf");
     std::fs::write(&path, text.as_bytes())?;
     node.mtactl(&["config", "push", &path.display().to_string()]).await.map(drop)

@@ -173,6 +173,6 @@ async fn a_free_text_complaint_is_parsed_with_a_custom_pattern() -> Result<()> {
     assert_eq!(row, ["f", "192.0.2.4", "spamcop"]);
     settled(&node).await?;
     let log = node.log();
-    ensure!(log.contains("the expression in spamcop has found dlvSourceIp=\"192.0.2.4\""), "{log}");
+    ensure!(log.contains("the pattern in spamcop matched: dlvSourceIp=\"192.0.2.4\""), "{log}");
     node.stop().await
 }

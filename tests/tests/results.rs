@@ -33,7 +33,8 @@ async fn submit_long(server: std::net::SocketAddr, recipients: usize) -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_result_larger_than_a_raft_entry_is_recorded_and_the_message_is_sent_once() -> Result<()> {
+async fn a_result_larger_than_a_raft_entry_is_recorded_and_the_message_is_sent_once() -> Result<()>
+{
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let shared =
@@ -56,7 +57,8 @@ async fn a_result_larger_than_a_raft_entry_is_recorded_and_the_message_is_sent_o
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_submission_is_replicated_and_one_larger_than_a_raft_entry_is_rejected() -> Result<()> {
+async fn a_large_submission_is_replicated_and_one_larger_than_a_raft_entry_is_rejected()
+-> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let shared =

@@ -143,7 +143,11 @@ async fn limits_hold_for_all_domains_of_a_rollup_together() -> Result<()> {
     let seen = trial.world.seen();
     assert_eq!(seen.messages, EACH * MEMBERS.len());
     assert_eq!(seen.most, 2, "all domains together must stay within the rollup's limit");
-    ensure!(seen.connections < seen.messages / 2, "the domains must share connections: {}", seen.connections);
+    ensure!(
+        seen.connections < seen.messages / 2,
+        "the domains must share connections: {}",
+        seen.connections
+    );
     assert_eq!(trial.world.sinks[1].messages().len(), 1);
     trial.node.stop().await
 }
@@ -161,7 +165,7 @@ async fn commands_on_a_rollup_queue_apply_to_its_domains() -> Result<()> {
     assert_eq!(trial.world.seen().connections, 0, "the queue is paused");
     // An operator who knows only the domain can still find its mail.
     let why = node.mtactl(&["why", "a.test"]).await?;
-    ensure!(why.starts_with("a.test has its mail in big.rollup/*"), "{why}");
+    ensure!(why.starts_with("Mail for a.test is in big.rollup/*"), "{why}");
     ensure!(why.contains("mtactl resume queue 'big.rollup/*'"), "{why}");
     node.mtactl(&["resume", "queue", "big.rollup/*"]).await?;
     for to in ["u@a.test", "u@b.test"] {

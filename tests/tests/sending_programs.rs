@@ -106,7 +106,10 @@ async fn swaks_delivers_over_starttls_and_implicit_tls_with_every_mechanism() ->
     let messages = site.received(sent).await?;
     for message in &messages {
         let text = text(message);
-        ensure!(text.contains("(using TLSv1.3 with cipher TLS_"), "the Received header does not mention TLS:\n{text}");
+        ensure!(
+            text.contains("(using TLSv1.3 with cipher TLS_"),
+            "the Received header does not mention TLS:\n{text}"
+        );
         ensure!(text.contains(" with ESMTPSA id "), "{text}");
     }
     site.node.stop().await
@@ -268,7 +271,7 @@ async fn the_proxy_header_from_swaks_sets_the_client_address() -> Result<()> {
             .await?;
     ensure!(!good && !said.contains("<-  220"), "{said}");
     eventually("the log line about the PROXY header", async || {
-        site.node.log().contains("its PROXY header is malformed").then_some(())
+        site.node.log().contains("malformed PROXY header").then_some(())
     })
     .await?;
     site.node.stop().await

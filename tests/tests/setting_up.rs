@@ -52,7 +52,10 @@ async fn a_node_that_lost_its_disk_defers_clients_until_it_is_configured() -> Re
     std::fs::write(path.join("config"), own(path, local(free_port()?)) + listener)?;
     // A standalone node without relay rules, as a member would be after losing its spool.
     let node = Node::restart(path).await?;
-    ensure!(reply_to_recipient(&node).await? == 421, "any reply but 421 would look final to clients");
+    ensure!(
+        reply_to_recipient(&node).await? == 421,
+        "any reply but 421 would look final to clients"
+    );
     let health = node.ask_health("/health/ready").await?;
     ensure!(health.contains("503") && health.contains("no configuration yet"), "{health}");
     // A new cluster starts from the same state.
@@ -107,7 +110,7 @@ async fn a_node_that_the_others_cannot_reach_cannot_join() -> Result<()> {
     let elsewhere = format!("{}cluster-address {first_at}\n", own(two.path(), second_at));
     std::fs::write(two.path().join("config"), elsewhere)?;
     let mut waiting = begin(two.path(), &join)?;
-    let expected = format!("n1 does not reach the new node at {first_at}");
+    let expected = format!("n1 cannot reach the new node at {first_at}");
     eventually("the node to report what it is waiting for", async || {
         let told = std::fs::read_to_string(two.path().join("stderr")).ok()?;
         told.contains(&expected).then_some(())

@@ -63,7 +63,7 @@ async fn a_pushed_configuration_applies_at_once_and_after_a_restart() -> Result<
     ensure!(in_force(&node).await?.contains("max-smtp-out 3"));
     let said = node.mtactl(&["config", "push", &file, "--comment", "first"]).await?;
     ensure!(said.contains("Version 1 is active: 1 node runs with it."), "{said}");
-    ensure!(said.contains("about the nodes' own files"), "{said}");
+    ensure!(said.contains("about the nodes' local files"), "{said}");
     let limit_now = in_force(&node).await?;
     ensure!(limit_now.contains("max-smtp-out 7"), "{limit_now}");
     ensure!(limit_now.contains("cluster@1/conf.d/limits.conf:2"), "{limit_now}");
@@ -193,7 +193,7 @@ async fn split_config_produces_a_valid_pair_of_files() -> Result<()> {
     let again = mtad(&["--split-config", "whole", "--out", "new"], place).await?;
     ensure!(!again.status.success());
     let errors = String::from_utf8_lossy(&again.stderr).into_owned();
-    ensure!(errors.contains("is there already"), "{errors}");
+    ensure!(errors.contains("already exists"), "{errors}");
 
     // Splitting into the same directory also works: included files stay as they are, and no other
     // file is overwritten.
@@ -202,6 +202,6 @@ async fn split_config_produces_a_valid_pair_of_files() -> Result<()> {
     assert_eq!(std::fs::read_to_string(place.join("conf.d/x.conf"))?, "relay-domain x.example\n");
     let again = mtad(&["--split-config", "whole", "--out", "."], place).await?;
     let errors = String::from_utf8_lossy(&again.stderr).into_owned();
-    ensure!(errors.contains("node.conf is there already"), "{errors}");
+    ensure!(errors.contains("node.conf already exists"), "{errors}");
     Ok(())
 }

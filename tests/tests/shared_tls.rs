@@ -230,7 +230,10 @@ async fn a_server_that_cannot_resume_gets_a_full_handshake_at_once() -> Result<(
     let directory = TempDir::new()?;
     let node = sender(&directory, &authority, &sink).await?;
     send_three(&node, &sink, "resumes.example").await?;
-    ensure!(sink.messages().iter().all(|message| message.encrypted), "a message was sent in plaintext");
+    ensure!(
+        sink.messages().iter().all(|message| message.encrypted),
+        "a message was sent in plaintext"
+    );
     assert_eq!(sessions.0.load(Ordering::SeqCst), 1, "the node tried to resume again");
     let domain = lately(&node, "resumes.example").await?;
     let counts = [&domain["encrypted"], &domain["resumed"], &domain["failed"]];

@@ -45,7 +45,8 @@ async fn aliases_are_expanded_and_outbound_spf_is_enforced() -> Result<()> {
     let messages = sink.wait_for(1).await;
     ensure!(messages.len() == 1 && messages[0].recipients.len() == 1, "{messages:?}");
     let line = "bytes from <a@good.test> to <office@x.example>: 1 delivered";
-    eventually("the log line for the message", async || node.log().contains(line).then_some(())).await?;
+    eventually("the log line for the message", async || node.log().contains(line).then_some(()))
+        .await?;
 
     let reply = session.message("a@bad.test", &to[1..], "Subject: two\n\nhello").await?;
     ensure!(reply.code == 250, "{reply:?}");

@@ -58,14 +58,18 @@ async fn a_stopping_node_transfers_leadership_at_once_without_duplicates() -> Re
         Some(status.led_by(&id).len())
     };
     trial.cluster.signal_stop(node)?;
-    eventually("other nodes to take over leadership", async || (led().await == Some(0)).then_some(())).await?;
+    eventually("other nodes to take over leadership", async || {
+        (led().await == Some(0)).then_some(())
+    })
+    .await?;
     let handed = begun.elapsed();
     ensure!(handed < HANDED + SLOWEST, "the leadership transfer took {handed:?}");
     drop(lingering);
     trial.cluster.wait_ended(node).await?;
 
     trial.cluster.restart(node).await?;
-    let sent = tokio::time::timeout(PATIENCE, source.finish()).await.context("sending timed out")?;
+    let sent =
+        tokio::time::timeout(PATIENCE, source.finish()).await.context("sending timed out")?;
     let missing = trial.settle(&sent, PATIENCE).await;
     ensure!(missing.is_empty(), "not delivered: {missing:?}");
     let judgement = judge(&trial.history(sent).await?, Tolerance::default());
@@ -95,7 +99,8 @@ async fn the_last_node_stops_promptly_and_logs_the_groups_without_quorum() -> Re
     ensure!(took < Duration::from_secs(30), "stopped after {took:?}");
     let log = std::fs::read_to_string(trial.cluster.member(last).directory.join("mtad.log"))?;
     let said = log.lines().find(|line| line.contains("no majority answers for"));
-    let said = said.with_context(|| format!("the log does not name the groups without a quorum:\n{log}"))?;
+    let said =
+        said.with_context(|| format!("the log does not name the groups without a quorum:\n{log}"))?;
     ensure!(said.contains("p0") && log.contains("mtad stopped"), "{said}");
     Ok(())
 }

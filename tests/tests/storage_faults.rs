@@ -7,7 +7,11 @@ async fn check(cell: Cell) -> Result<()> {
     let judgement = cell.run(0).await.judgement.map_err(|why| anyhow!("{}: {why}", cell.name()))?;
     let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();
     ensure!(broken.is_empty(), "{}\n{:?}", broken.join("\n"), judgement.figures);
-    ensure!(judgement.figures.delivered > 100, "too little mail was delivered: {:?}", judgement.figures);
+    ensure!(
+        judgement.figures.delivered > 100,
+        "too little mail was delivered: {:?}",
+        judgement.figures
+    );
     Ok(())
 }
 

@@ -27,7 +27,8 @@ fn domain(name: &str, sink: &Sink, rest: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn opportunistic_tls_encrypts_if_possible_and_falls_back_to_plaintext_at_once() -> Result<()> {
+async fn opportunistic_tls_encrypts_if_possible_and_falls_back_to_plaintext_at_once() -> Result<()>
+{
     let authority = Authority::new("test")?;
     let tls = authority.issue(&["127.0.0.1"])?.server_config(None)?;
     let offers = Sink::start(Behaviour::new(Tls::Offered(tls))).await?;
@@ -64,7 +65,10 @@ async fn opportunistic_tls_encrypts_if_possible_and_falls_back_to_plaintext_at_o
         eventually(&words, async || node.log().contains(&words).then_some(())).await?;
     }
     let transient = rows::read(&node.directory, "acct")?;
-    ensure!(transient.iter().all(|row| row["type"] == "d"), "the fallback to plaintext must happen within the same attempt");
+    ensure!(
+        transient.iter().all(|row| row["type"] == "d"),
+        "the fallback to plaintext must happen within the same attempt"
+    );
     assert_eq!(broken.handshakes_failed(), 1);
 
     // The failed handshake is remembered, so the next message to that host does not try TLS.
@@ -165,11 +169,17 @@ async fn a_ca_file_turns_on_verification_of_chain_and_name() -> Result<()> {
             .await?;
         ensure!(transient["dsnStatus"].starts_with("4.7."), "{transient:?}");
     }
-    ensure!(wrong_name.messages().is_empty() && untrusted.messages().is_empty(), "mail was sent to an unverified server");
+    ensure!(
+        wrong_name.messages().is_empty() && untrusted.messages().is_empty(),
+        "mail was sent to an unverified server"
+    );
 
     node.give("user@tolerant.example", "").await?;
     let delivery = node.row("d", "user@tolerant.example").await?;
-    ensure!(delivery["dlvTlsProtocol"].is_empty(), "TLS was used with an unverified server: {delivery:?}");
+    ensure!(
+        delivery["dlvTlsProtocol"].is_empty(),
+        "TLS was used with an unverified server: {delivery:?}"
+    );
     ensure!(!untrusted.messages()[0].encrypted, "the sink saw TLS");
     node.stop().await
 }

@@ -53,7 +53,8 @@ async fn the_counts_of_three_nodes_are_sent_in_one_report() -> Result<()> {
     // A key that is published only for TLS reports.
     let mut workshop = Workshop::new()?;
     let key = workshop.key("reports", "sender.test", "rsa:2048").await?;
-    let record = workshop.records.get_mut("reports._domainkey.sender.test").context("no DNS record")?;
+    let record =
+        workshop.records.get_mut("reports._domainkey.sender.test").context("no DNS record")?;
     *record = record.replace("v=DKIM1;", "v=DKIM1; s=tlsrpt;");
     let cluster = found(&directory, &sink, &key).await?;
     let mut sent = 0;
@@ -83,7 +84,10 @@ async fn the_counts_of_three_nodes_are_sent_in_one_report() -> Result<()> {
     }
     let messages = tokio::time::timeout(PATIENCE, sink.wait_for(sent + 1)).await;
     let messages = messages.context("no report arrived")?;
-    let message = messages.iter().find(|message| is_report(message)).context("the new message is not a report")?;
+    let message = messages
+        .iter()
+        .find(|message| is_report(message))
+        .context("the new message is not a report")?;
     let said = workshop.verify_as(Kind::TlsReport, [message.data.as_slice()]).await?;
     assert_eq!(said, [[true]], "{}", String::from_utf8_lossy(&message.data));
     let report = carry::open(&message.data)?;

@@ -162,7 +162,10 @@ impl Session {
                 }
             }
             Action::StartTls => {
-                ensure!(self.input.is_empty(), "plaintext input is left over from before the handshake");
+                ensure!(
+                    self.input.is_empty(),
+                    "plaintext input is left over from before the handshake"
+                );
                 self.handshake_due = true;
             }
             Action::Authenticate(credentials) => {
@@ -311,7 +314,12 @@ fn run(transcript: &Transcript, cut: Cut) -> Result<()> {
         let at = || format!("{}:{n}, cut {cut:?}", transcript.name);
         session.run(&step).with_context(at)?;
     }
-    ensure!(session.output.is_empty(), "{}: unexpected extra replies: {:?}", transcript.name, session.output);
+    ensure!(
+        session.output.is_empty(),
+        "{}: unexpected extra replies: {:?}",
+        transcript.name,
+        session.output
+    );
     Ok(())
 }
 

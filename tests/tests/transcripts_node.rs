@@ -195,7 +195,10 @@ impl Session {
                 self.stream.write_all(piece).await?;
                 self.stream.flush().await
             };
-            match tokio::time::timeout(PATIENCE, sent).await.context("timed out writing to the server")? {
+            match tokio::time::timeout(PATIENCE, sent)
+                .await
+                .context("timed out writing to the server")?
+            {
                 Ok(()) => {}
                 Err(_) => return Ok(()),
             }
@@ -206,7 +209,9 @@ impl Session {
     async fn line(&mut self) -> Result<String> {
         let mut line = String::new();
         let read = self.stream.read_line(&mut line);
-        let read = tokio::time::timeout(PATIENCE, read).await.context("timed out waiting for a reply")??;
+        let read = tokio::time::timeout(PATIENCE, read)
+            .await
+            .context("timed out waiting for a reply")??;
         ensure!(read > 0, "the connection was closed");
         let line = line.strip_suffix("\r\n").context("a line without CRLF")?;
         ensure!(!line.contains(char::is_control), "a control character in {line:?}");
@@ -238,7 +243,9 @@ impl Session {
         };
         let name = rustls::pki_types::ServerName::try_from("mx.example")?;
         let handshake = TlsConnector::from(config).connect(name, inner);
-        let stream = tokio::time::timeout(PATIENCE, handshake).await.context("the handshake timed out")??;
+        let stream = tokio::time::timeout(PATIENCE, handshake)
+            .await
+            .context("the handshake timed out")??;
         self.stream = BufReader::new(Box::new(stream));
         Ok(())
     }
@@ -247,7 +254,8 @@ impl Session {
         let mut rest = Vec::new();
         let read = self.stream.read_to_end(&mut rest);
         // A reset also counts as a close. It happens when the server closes with unread input.
-        let _ = tokio::time::timeout(PATIENCE, read).await.context("the connection is still open")?;
+        let _ =
+            tokio::time::timeout(PATIENCE, read).await.context("the connection is still open")?;
         ensure!(rest.is_empty(), "unexpected extra replies: {:?}", String::from_utf8_lossy(&rest));
         self.closed = true;
         Ok(())

@@ -119,7 +119,7 @@ async fn mixed(trial: &mut Trial, source: &Source, next: &Path) -> Result<()> {
     let warned = format!("members run different programs: {OLD} on n1 n2, {OLD}+next on n3");
     ensure!(status.contains(&warned), "{status}");
     ensure!(
-        status.contains("Level: 2; an upgrade to 3 is under way, not yet on n1 n2"),
+        status.contains("Level: 2; an upgrade to 3 is in progress, not yet on n1 n2"),
         "{status}"
     );
     for from in [old, 1] {
@@ -181,7 +181,11 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() -> Result<()> {
 
     let sent = source.stop().await;
     let missing = trial.settle(&sent, Duration::from_secs(60)).await;
-    ensure!(missing.is_empty(), "recipients without a final result: {missing:?}\n{}", trial.cluster.logs());
+    ensure!(
+        missing.is_empty(),
+        "recipients without a final result: {missing:?}\n{}",
+        trial.cluster.logs()
+    );
     eventually("a successful audit", async || trial.cluster.ask(&["audit"]).await.ok()).await?;
     let judgement = judge(&trial.history(sent).await?, Tolerance::default());
     let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();

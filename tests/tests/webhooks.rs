@@ -99,7 +99,7 @@ async fn records_are_posted_after_server_failures_and_a_node_restart() -> Result
     let failing = failing.await?;
     let error = failing["error"].as_str().unwrap_or_default();
     ensure!(error.contains("cannot connect to") && !error.contains("secret"), "{error}");
-    ensure!(node.log().contains("Error posting accounting records: http://127.0.0.1"));
+    ensure!(node.log().contains("cannot post accounting records: http://127.0.0.1"));
     let metrics = node.ask_health("/metrics").await?;
     ensure!(metrics.contains("convoy_webhook_failing{file=\"hooks/hook.json\"} 1"), "{metrics}");
 
@@ -170,7 +170,7 @@ async fn webhooks_use_mutual_tls_and_retry_a_rejected_batch() -> Result<()> {
     let rows: Vec<_> = rows.records().collect::<Result<_, _>>()?;
     ensure!(rows.len() == 1 && &rows[0][rcpt] == "one@x.example", "{content}");
     let log = node.log();
-    ensure!(log.contains("400 Bad Request") && log.contains("Posted hook-"), "{log}");
+    ensure!(log.contains("400 Bad Request") && log.contains("posted hook-"), "{log}");
     node.stop().await
 }
 

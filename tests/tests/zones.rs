@@ -55,7 +55,7 @@ async fn status_says(cluster: &Cluster, texts: &[&str]) -> Result<()> {
     let mut last = String::new();
     let waited = eventually("the status", async || {
         last = cluster.ask(&["cluster", "status"]).await.ok()?;
-        let is_settled = !last.contains("on their way");
+        let is_settled = !last.contains("replicas are moving to");
         (is_settled && texts.iter().all(|text| last.contains(text))).then_some(())
     })
     .await;
@@ -159,7 +159,11 @@ async fn a_log_that_does_not_commit_is_reported_within_ten_seconds() -> Result<(
     cluster.kill(2).await?;
     let since = Instant::now();
     eventually("the metric", async || is_stalled().await?.then_some(())).await?;
-    ensure!(since.elapsed() < Duration::from_secs(10), "the stall was reported only after {:?}", since.elapsed());
+    ensure!(
+        since.elapsed() < Duration::from_secs(10),
+        "the stall was reported only after {:?}",
+        since.elapsed()
+    );
     status_says(&cluster, &["p0 does not commit", "Can lose: no node"]).await?;
     let log = cluster.member(0).directory.join("mtad.log");
     eventually("the log line", async || {

@@ -205,7 +205,9 @@ impl Parts {
 async fn init_level(queue: &Arc<Queue>, runtime: &Handle) -> Result<()> {
     let queue = Arc::clone(queue);
     let raised = runtime.spawn(async move { queue.init_level().await }).await;
-    raised.context("the async runtime has shut down")?.context("cannot set the level of the new store")
+    raised
+        .context("the async runtime has shut down")?
+        .context("cannot set the level of the new store")
 }
 
 /// Starts accounting. Must be called within the multi-thread runtime.

@@ -214,8 +214,10 @@ impl Node {
             let drained = parts.accounting.drain();
             let grace = if is_stuck { STUCK_GRACE } else { ACCOUNTING_GRACE };
             if tokio::time::timeout(grace, drained).await.is_err() {
-                warn!("some accounting rows were not collected in time; they stay in the store \
-                     until the next start");
+                warn!(
+                    "some accounting rows were not collected in time; they stay in the store \
+                     until the next start"
+                );
             }
         }
         parts.accounting.stop().await;

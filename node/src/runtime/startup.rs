@@ -62,7 +62,8 @@ impl Opened {
         runtime.spawn(repair::record_peers(spool.clone(), Arc::downgrade(&queue)));
         let path = opening.path.clone();
         let settled = versions::settle(opening, Arc::clone(credentials), Arc::clone(&queue));
-        let (config, in_force) = runtime.spawn(settled).await.context("the async runtime has shut down")??;
+        let (config, in_force) =
+            runtime.spawn(settled).await.context("the async runtime has shut down")??;
         let credentials = Arc::clone(credentials);
         Ok(Self { path, credentials, foundation, peers, queue, config, in_force })
     }

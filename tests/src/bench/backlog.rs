@@ -49,7 +49,10 @@ pub async fn backlog(stage: &mut Stage<'_>, workload: &Workload) -> Result<Sampl
     connect(&load, load.to[0]).await?;
     let ready = began.elapsed().as_secs_f64();
     while stage.tally.reached() == before {
-        anyhow::ensure!(began.elapsed() < Duration::from_secs(120), "nothing was delivered after the restart");
+        anyhow::ensure!(
+            began.elapsed() < Duration::from_secs(120),
+            "nothing was delivered after the restart"
+        );
         sleep(PAUSE).await;
     }
     let (sending, at) = (began.elapsed().as_secs_f64(), Instant::now());

@@ -30,7 +30,8 @@ const SYNCS: usize = 200;
 /// Fails if the system rejects or loses a message.
 pub async fn latency(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
     let highest = flow(stage, workload).await?;
-    let rate = highest.figures.get(&Figure::Rate).copied().context("the run measured no rate")? / 2.0;
+    let rate =
+        highest.figures.get(&Figure::Rate).copied().context("the run measured no rate")? / 2.0;
     let directory = stage.directory.clone();
     let sync = spawn_blocking(move || sync(&directory)).await??;
     let load = Load { rate: Some(rate), ..stage.load(workload)? };

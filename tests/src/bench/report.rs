@@ -297,7 +297,9 @@ mod tests {
         let scenario = scenario.expect("the scenario exists");
         let scenarios = vec![scenario.clone()];
         let report = Report { scenarios, runs, ..Report::default() };
-        let ratio = report.ratio(&scenario, System::Convoy, System::Postfix).expect("two rounds have both results");
+        let ratio = report
+            .ratio(&scenario, System::Convoy, System::Postfix)
+            .expect("two rounds have both results");
         assert_eq!((ratio.median, ratio.least, ratio.most), (7.5, 5.0, 10.0));
         assert!(!report.is_good());
         let table = report.table();

@@ -110,7 +110,9 @@ impl Curve {
     const fn row(self) -> (&'static str, &'static str, &'static str) {
         match self {
             Self::Accept => ("accept_ms", "milliseconds until the 250", "% of messages"),
-            Self::Log => ("log_ms", "milliseconds until a bare log has it on disk", "% of messages"),
+            Self::Log => {
+                ("log_ms", "milliseconds until a bare log has it on disk", "% of messages")
+            }
             Self::Deliver => ("deliver_ms", "milliseconds from 250 to delivery", "% of messages"),
             Self::Memory => ("memory_mib", "memory in MiB", "seconds"),
             Self::Backlog => ("backlog", "queued recipients", "seconds"),

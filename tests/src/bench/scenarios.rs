@@ -157,11 +157,7 @@ fn of_mail() -> Vec<Scenario> {
         Scenario {
             play: Play::Nodes,
             systems: &[System::Convoy, System::Convoy3, System::Convoy5, System::Convoy9],
-            ..Scenario::new(
-                "nodes",
-                "clusters on this machine, 20 sessions per node",
-                longer(),
-            )
+            ..Scenario::new("nodes", "clusters on this machine, 20 sessions per node", longer())
         },
         Scenario::new("size-20k", "messages of 20 KiB", sized(20 * KIB)),
         Scenario::new("size-100k", "messages of 100 KiB", sized(100 * KIB)),
@@ -262,7 +258,12 @@ fn of_backlogs() -> Vec<Scenario> {
     long.workload.target.manner.delay = Duration::from_secs(1)..=Duration::from_secs(1);
     vec![
         Scenario { quick: Some(Amount::Messages(10_000)), ..one("backlog", about, 10, 4 * KIB) },
-        one("backlog-single", "a backlog with one message of 1 KiB per recipient, a restart, then delivery", 1, KIB),
+        one(
+            "backlog-single",
+            "a backlog with one message of 1 KiB per recipient, a restart, then delivery",
+            1,
+            KIB,
+        ),
         long,
     ]
 }

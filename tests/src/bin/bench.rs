@@ -144,7 +144,8 @@ fn size(text: &str) -> Result<usize> {
         Some(digits) => (digits, 1 << 20),
         None => (lower.as_str(), 1),
     };
-    let number: usize = digits.parse().context("a size must be a number with an optional suffix k or m")?;
+    let number: usize =
+        digits.parse().context("a size must be a number with an optional suffix k or m")?;
     let size = number.checked_mul(unit).filter(|size| *size <= 64 << 20);
     size.context("the maximum message size is 64m")
 }

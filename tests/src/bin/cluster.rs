@@ -85,7 +85,8 @@ async fn run(trial: &mut Trial) -> Result<bool> {
     trial.cluster.restart(victim).await?;
     trial.cluster.wait_healthy().await?;
     println!("\nThe killed node is back; waiting until everything is delivered");
-    let sent = tokio::time::timeout(PATIENCE, source.finish()).await.context("sending timed out")?;
+    let sent =
+        tokio::time::timeout(PATIENCE, source.finish()).await.context("sending timed out")?;
     let missing = trial.settle(&sent, PATIENCE).await;
     if !missing.is_empty() {
         println!("{} recipients have no final result after {PATIENCE:?}", missing.len());

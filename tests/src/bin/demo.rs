@@ -75,7 +75,8 @@ async fn demonstrate() -> Result<()> {
 fn fresh_directory() -> Result<PathBuf> {
     let directory = std::env::temp_dir().join("convoy-demo");
     if directory.exists() {
-        std::fs::remove_dir_all(&directory).context("cannot remove the files of the previous demo")?;
+        std::fs::remove_dir_all(&directory)
+            .context("cannot remove the files of the previous demo")?;
     }
     std::fs::create_dir_all(&directory)?;
     Ok(directory)
@@ -213,7 +214,10 @@ fn check_rows(text: &str, accepted: usize) -> Result<usize> {
         let expected = row[rcpt].ends_with("@encrypts.example");
         let tells = row[protocol].starts_with("TLSv1.") && !row[cipher].is_empty();
         ensure!(tells == expected, "the TLS columns are wrong: {row:?}");
-        ensure!(tells || (row[protocol].is_empty() && row[cipher].is_empty()), "the TLS columns are only partly filled: {row:?}");
+        ensure!(
+            tells || (row[protocol].is_empty() && row[cipher].is_empty()),
+            "the TLS columns are only partly filled: {row:?}"
+        );
         rows += 1;
         encrypted += usize::from(tells);
     }

@@ -432,7 +432,8 @@ impl Engine<'_> {
         self.trial.cluster.ask(&["cluster", "remove", &id]).await?;
         // The removed node is never notified of its removal, so query another node.
         let running = self.trial.cluster.all_running().into_iter();
-        let other = running.filter(|other| *other != node).min().context("no other node is running")?;
+        let other =
+            running.filter(|other| *other != node).min().context("no other node is running")?;
         let gone = async {
             loop {
                 let status = self.trial.cluster.status_of(other).await?;

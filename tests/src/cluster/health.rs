@@ -64,7 +64,9 @@ impl Cluster {
         loop {
             match self.check_redundant().await {
                 Ok(()) => return Ok(()),
-                Err(why) if Instant::now() > end => return Err(why.context("the cluster is not fully redundant")),
+                Err(why) if Instant::now() > end => {
+                    return Err(why.context("the cluster is not fully redundant"));
+                }
                 Err(_) => sleep(PAUSE).await,
             }
         }

@@ -80,6 +80,8 @@ fn difference(one: &Replica, other: &Replica) -> Option<String> {
     }
     one.files.iter().zip(&other.files).find_map(|((name, a), (_, b))| {
         let same = a.iter().zip(b).take_while(|(a, b)| a == b).count();
-        (a != b).then(|| format!("{name}, {} and {} bytes, first difference at byte {same}", a.len(), b.len()))
+        (a != b).then(|| {
+            format!("{name}, {} and {} bytes, first difference at byte {same}", a.len(), b.len())
+        })
     })
 }

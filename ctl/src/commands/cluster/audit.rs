@@ -67,8 +67,10 @@ pub(crate) async fn audit(mut client: Client, output: &Output, options: Audit) -
         (0, false) => Err(output.found(&answer, "Not all nodes were audited.")),
         (n, true) => Err(output.found(&answer, &format!("{n} finding(s): the audit failed."))),
         (n, false) => {
-            let text = format!("{n} finding(s), and some nodes did not respond: run the audit again when they \
-                 are back.");
+            let text = format!(
+                "{n} finding(s), and some nodes did not respond: run the audit again when they \
+                 are back."
+            );
             Err(output.found(&answer, &text))
         }
     }

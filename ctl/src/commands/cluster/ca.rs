@@ -89,17 +89,19 @@ fn text(reply: &proto::ClusterAuthorityReply) -> String {
         return "The cluster has one CA, which issued all certificates.\n".to_owned();
     }
     let since = time(reply.former_since_ms);
-    let mut text =
-        format!("The CA was replaced {since}. The previous CA is still trusted.\n");
+    let mut text = format!("The CA was replaced {since}. The previous CA is still trusted.\n");
     if waits.is_empty() {
-        text += "All nodes have new certificates: run `mtactl cluster authority forget` to finish.\n";
+        text +=
+            "All nodes have new certificates: run `mtactl cluster authority forget` to finish.\n";
     } else {
         text += &format!("Nodes without a new certificate yet: {waits}.\n");
     }
     if !reply.operators.is_empty() {
         let names: Vec<String> = reply.operators.iter().map(|name| plain(name)).collect();
         let names = names.join(", ");
-        text += &format!("Credentials that depend on the previous CA (mtactl cluster operator): {names}.\n");
+        text += &format!(
+            "Credentials that depend on the previous CA (mtactl cluster operator): {names}.\n"
+        );
     }
     text
 }

@@ -241,7 +241,8 @@ fn undrained(now: &Draining<'_>, node: u64) -> String {
 async fn drain(mut client: Client, output: &Output, node: u64, most: Duration) -> Done {
     let patience = Patience::new(most);
     if ask(&mut client).await?.members.is_empty() {
-        let said = "checking that a node is drained needs the status of all nodes: leave out --local";
+        let said =
+            "checking that a node is drained needs the status of all nodes: leave out --local";
         return Err(Error::Local(said.to_owned()));
     }
     stand(&mut client, node, MemberStanding::MemberDraining, false).await?;

@@ -92,7 +92,9 @@ pub(crate) async fn run(client: Client, output: &Output, what: Operator) -> Done
             make(client, output, name, role, ttl).await
         }
         // Unreachable in practice: clap requires both the name and the role.
-        Operator { what: None, .. } => Err(Error::Local("an operator name and --role are required".to_owned())),
+        Operator { what: None, .. } => {
+            Err(Error::Local("an operator name and --role are required".to_owned()))
+        }
     }
 }
 

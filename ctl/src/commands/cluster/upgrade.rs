@@ -50,7 +50,9 @@ fn done(reply: &ClusterUpgradeReply, dry_run: bool) -> String {
         (false, true) if dry_run => {
             format!("The level would be raised from {level} to {target}. Nothing was done.")
         }
-        (false, _) => format!("Nothing to do: the level is {level}, the newest that any member supports."),
+        (false, _) => {
+            format!("Nothing to do: the level is {level}, the newest that any member supports.")
+        }
     }
 }
 

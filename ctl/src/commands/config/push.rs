@@ -92,9 +92,11 @@ pub(crate) fn verdict(reply: &ConfigPushReply) -> Result<String, String> {
         ConfigOutcome::Rejected => {
             Err("Nothing was changed: the configuration has errors.".to_owned())
         }
-        ConfigOutcome::Unreachable => Err("Nothing was changed: not every node could be reached. Add --skip-unreachable to \
+        ConfigOutcome::Unreachable => {
+            Err("Nothing was changed: not every node could be reached. Add --skip-unreachable to \
              push without the unreachable nodes."
-            .to_owned()),
+                .to_owned())
+        }
         ConfigOutcome::Overtaken => Err(format!(
             "Nothing was changed: version {version} became active meanwhile. Compare with \
              `mtactl config diff FILE` and push again."

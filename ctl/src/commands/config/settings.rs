@@ -31,8 +31,10 @@ fn render(domain: &str, reply: &SettingsReply) -> Answer {
     let (of, _) = split_queue(&reply.name);
     // An older node does not send the queue's name.
     if !of.is_empty() && !of.eq_ignore_ascii_case(domain) {
-        text =
-            format!("# Mail for {domain} is in the queue {}, whose settings apply.\n\n", reply.name);
+        text = format!(
+            "# Mail for {domain} is in the queue {}, whose settings apply.\n\n",
+            reply.name
+        );
     }
     section(&mut text, "Virtual MTA Settings", &reply.vmta);
     text.push('\n');

@@ -36,7 +36,8 @@ pub(crate) async fn check(mut client: Client, output: &Output, options: Sources)
     let answer = render(&reply);
     match (all, bad) {
         (0, _) => {
-            let message = "No source address is configured: the operating system chooses one.".to_owned();
+            let message =
+                "No source address is configured: the operating system chooses one.".to_owned();
             Ok(output.answer(&Answer { text: String::new(), message, ..answer })?)
         }
         (_, 0) => Ok(output.answer(&answer)?),

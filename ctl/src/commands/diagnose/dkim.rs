@@ -39,7 +39,9 @@ pub(crate) async fn run(mut client: Client, output: &Output, what: Dkim) -> Done
     let request = DkimKeysRequest { domain: domain.clone(), vmta };
     let reply = client.dkim_keys(request).await?.into_inner();
     let Some(first) = reply.keys.first() else {
-        return Err(Error::Local(format!("no domain-key matches {domain}: its mail is not signed")));
+        return Err(Error::Local(format!(
+            "no domain-key matches {domain}: its mail is not signed"
+        )));
     };
     let answer = render(&reply);
     if first.faults.is_empty() {

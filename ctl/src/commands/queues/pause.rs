@@ -121,7 +121,8 @@ fn render(reply: &SwitchReply, said: &str, remedy: &str) -> Answer {
     let still = |pattern: &String| {
         format!("Some are still held by {pattern}: mtactl {remedy} '{pattern}'\n")
     };
-    let unchanged = if reply.changed { "" } else { " Nothing was changed: this was already the case." };
+    let unchanged =
+        if reply.changed { "" } else { " Nothing was changed: this was already the case." };
     Answer {
         text: reply.still_held_by.iter().map(still).collect(),
         data: json!({"changed": reply.changed, "stillHeldBy": reply.still_held_by}),

@@ -78,7 +78,9 @@ async fn show_or_change(
     loop {
         match items.message().await?.and_then(|item| item.item) {
             Some(Item::Row(_)) if action != ListAction::Show => {
-                return Err(Error::Local("nothing was done: the node's version does not support this action".into()));
+                return Err(Error::Local(
+                    "nothing was done: the node's version does not support this action".into(),
+                ));
             }
             Some(Item::Row(row)) => rows.add(row)?,
             Some(Item::Done(done)) if action == ListAction::Show => return rows.end(&done),

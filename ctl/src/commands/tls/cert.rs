@@ -88,7 +88,8 @@ fn node_text(node: &CertNode) -> String {
 }
 
 fn certificate_text(text: &mut String, certificate: &Certificate, now_ms: u64) {
-    let file = if certificate.file.is_empty() { "issued by the cluster" } else { &certificate.file };
+    let file =
+        if certificate.file.is_empty() { "issued by the cluster" } else { &certificate.file };
     let _ = writeln!(text, "  {}", plain(file));
     line!(text, "used by", "{}", plain(&certificate.uses.join(", ")));
     if let Some(leaf) = &certificate.leaf {
@@ -247,6 +248,9 @@ mod tests {
             missing: Vec::new(),
         };
         let text = human(&reloaded(&reply));
-        assert!(text.starts_with("n1: in use\nn2: keeping the old certificates: x.pem: damaged\n"), "{text}");
+        assert!(
+            text.starts_with("n1: in use\nn2: keeping the old certificates: x.pem: damaged\n"),
+            "{text}"
+        );
     }
 }

@@ -63,7 +63,8 @@ impl wire::accounting_collector_server::AccountingCollector for CollectorService
         request: Request<wire::Rotate>,
     ) -> Result<Response<wire::Rotated>, Status> {
         if request.get_ref().file.len() > NAME_BYTES_MAX {
-            let text = format!("the name of an accounting file must not exceed {NAME_BYTES_MAX} bytes");
+            let text =
+                format!("the name of an accounting file must not exceed {NAME_BYTES_MAX} bytes");
             return Err(Status::invalid_argument(text));
         }
         let (answer, answered) = oneshot::channel();

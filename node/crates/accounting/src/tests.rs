@@ -398,7 +398,10 @@ fn reload_rebuilds_the_layout() {
     assert_eq!((file.move_to.as_str(), file.move_interval_s), ("/done", 300));
     assert_eq!(file.queue_filter[0].pattern, "a.example/*");
     assert!(file.queue_filter[0].negated && !file.queue_filter[1].negated);
-    assert!(Arc::ptr_eq(&first, &layouts()), "the layout is reused while the configuration is unchanged");
+    assert!(
+        Arc::ptr_eq(&first, &layouts()),
+        "the layout is reused while the configuration is unchanged"
+    );
 
     current.store(config("d *, !dlvSize, header_x-a"));
     let second = names(&layouts());

@@ -184,7 +184,9 @@ impl Pages {
         if !asked.encrypted && web.redirect_to_https && self.port.tls().is_some() {
             return match encrypted(asked) {
                 Some(location) => elsewhere(&location),
-                None => reply(StatusCode::BAD_REQUEST, PLAIN, "a Host header is required\n".to_owned()),
+                None => {
+                    reply(StatusCode::BAD_REQUEST, PLAIN, "a Host header is required\n".to_owned())
+                }
             };
         }
         if takes {
@@ -218,7 +220,11 @@ impl Pages {
         });
         making.await.unwrap_or_else(|failed| {
             error!("cannot render a response of the web monitor: {failed}");
-            reply(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, "internal error: see the log\n".to_owned())
+            reply(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                PLAIN,
+                "internal error: see the log\n".to_owned(),
+            )
         })
     }
 }

@@ -135,7 +135,11 @@ async fn leader_without_quorum_neither_accepts_nor_sends() {
     assert_eq!(other.report(new_term, &done).await, Ok(()));
     world.heal();
     let late = world.queue(old).report(term, &done).await;
-    assert_eq!(late, Err(ReportError::LostLeadership), "the old leader's delivery result must be rejected");
+    assert_eq!(
+        late,
+        Err(ReportError::LostLeadership),
+        "the old leader's delivery result must be rejected"
+    );
     world.converged().await;
     for node in world.ids() {
         assert!(world.queue(node).load(at).await.is_none(), "{node} still has the message");
@@ -202,13 +206,18 @@ async fn node_behind_the_purged_log_gets_a_snapshot() {
     world.start(behind).await;
     world.settled().await;
     world.converged().await;
-    assert!(world.figures(behind, group).first > 20, "the node caught up from log entries instead of a snapshot");
+    assert!(
+        world.figures(behind, group).first > 20,
+        "the node caught up from log entries instead of a snapshot"
+    );
     assert_eq!(world.queue(behind).body(kept.unwrap()).await, Some(big));
     // The node can become leader with the state from the snapshot.
     let steward = world.nodes[&leader].steward.clone();
     if world.leader(group) == Some(leader) {
         world
-            .until("the node is eligible to lead", || world.queue(leader).successors(group).contains(&behind))
+            .until("the node is eligible to lead", || {
+                world.queue(leader).successors(group).contains(&behind)
+            })
             .await;
         steward.hand_over(group, behind).await.unwrap();
         world.until("the node leads", || world.leader(group) == Some(behind)).await;
@@ -315,7 +324,9 @@ async fn node_without_a_replica_still_knows_the_leader() {
     world.kill(old).await;
     let new = world.led_by_another(group, old).await;
     world
-        .until("the node learns of the new leader", || world.queue(without).leader(group) == Some(new))
+        .until("the node learns of the new leader", || {
+            world.queue(without).leader(group) == Some(new)
+        })
         .await;
 }
 
@@ -350,7 +361,9 @@ async fn mail_goes_to_other_partitions_while_one_has_no_quorum() {
         assert!(submit(&world, leader, id).await.is_ok(), "in round {turn}");
     }
     world
-        .until("the partition is reported as having no leader", || world.queue(stranger).leader(stuck).is_none())
+        .until("the partition is reported as having no leader", || {
+            world.queue(stranger).leader(stuck).is_none()
+        })
         .await;
 }
 
@@ -395,11 +408,17 @@ async fn accounting_leadership_returns_only_to_a_node_that_can_write() {
     world.hindered.nodes.lock().insert(preferred);
     let steward = world.nodes[&preferred].steward.clone();
     world
-        .until("the other node is eligible to lead", || world.queue(preferred).successors(group).contains(&other))
+        .until("the other node is eligible to lead", || {
+            world.queue(preferred).successors(group).contains(&other)
+        })
         .await;
     steward.hand_over(group, other).await.unwrap();
     world.until("the preferred node is asked", || world.hindered.asked.load(Relaxed) > 1).await;
-    assert_eq!(world.leader(group), Some(other), "the preferred node cannot write and must not lead");
+    assert_eq!(
+        world.leader(group),
+        Some(other),
+        "the preferred node cannot write and must not lead"
+    );
     world.hindered.nodes.lock().clear();
     world.until("the preferred node leads again", || world.leader(group) == Some(preferred)).await;
 }
@@ -610,11 +629,17 @@ async fn the_first_node_starts_again_after_a_partition_moved_away_from_it() {
     let (mut world, first, moved) = (World::of(4, 2).await, NodeId(1), GroupId::partition(0));
     let cluster = world.queue(first).cluster().borrow().clone();
     assert!(!cluster.placement[&moved].names(first));
-    world.until("the first node's replica is removed", || world.figures(first, moved).last == 0).await;
+    world
+        .until("the first node's replica is removed", || world.figures(first, moved).last == 0)
+        .await;
     assert!(submit(&world, first, 1).await.is_ok());
     world.kill(first).await;
     world.start(first).await;
-    assert_eq!(world.queue(first).leads(moved), None, "the node must not bootstrap the partition again");
+    assert_eq!(
+        world.queue(first).leads(moved),
+        None,
+        "the node must not bootstrap the partition again"
+    );
     world.settled().await;
     has_stored(&world, &BTreeSet::from([1])).await;
 }
@@ -701,7 +726,11 @@ async fn a_new_node_that_never_came_up_has_no_vote() {
     let admit = Change::admit([1; 32], [1; 32], "127.0.0.1:1", "", 1, "");
     assert_eq!(queue.change(admit).await, Ok(Changed::Number(absent.0)));
     let follows = |group| world.figures(one, group).learners.contains(&absent);
-    world.until("the absent node is a learner in every group", || world.groups().into_iter().all(follows)).await;
+    world
+        .until("the absent node is a learner in every group", || {
+            world.groups().into_iter().all(follows)
+        })
+        .await;
     for group in world.groups() {
         let placement = queue.cluster().borrow().placement[&group].clone();
         assert!(placement.voters.contains(&absent));

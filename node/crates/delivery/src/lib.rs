@@ -222,8 +222,10 @@ impl Delivery {
         }
         let called_off = under_way.call_off(group);
         if called_off > 0 {
-            tracing::info!("{group}: cancelled {called_off} transactions, the next leader will send their \
-                 messages");
+            tracing::info!(
+                "{group}: cancelled {called_off} transactions, the next leader will send their \
+                 messages"
+            );
         }
         while under_way.any_finishing(group) {
             tokio::time::sleep(IDLE_POLL).await;

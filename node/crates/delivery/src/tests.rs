@@ -270,7 +270,11 @@ async fn many_messages_go_over_few_connections() {
         sink.messages().into_iter().flat_map(|message| message.recipients).collect();
     recipients.sort();
     recipients.dedup();
-    assert_eq!((recipients.len(), sink.messages().len()), (300, 300), "each message is delivered exactly once");
+    assert_eq!(
+        (recipients.len(), sink.messages().len()),
+        (300, 300),
+        "each message is delivered exactly once"
+    );
     assert!(site.delivery.counters().connections_top() <= 4);
     let followed = sink.messages().iter().filter(|message| message.is_followed).count();
     assert!(followed > 100, "only {followed} messages were pipelined after the previous one");
@@ -733,7 +737,11 @@ async fn nothing_is_sent_while_the_node_may_not_send() {
     }
     *site.queue.may_send.lock() = true;
     site.queue.until_empty().await;
-    assert_eq!(sink.messages().len(), 1, "the message is sent once, after sending is allowed again");
+    assert_eq!(
+        sink.messages().len(),
+        1,
+        "the message is sent once, after sending is allowed again"
+    );
 }
 
 #[actix_rt::test]
@@ -783,7 +791,9 @@ async fn a_queue_with_a_large_paused_job_becomes_idle() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), resting).await.expect("the queue should become idle");
+    tokio::time::timeout(Duration::from_secs(20), resting)
+        .await
+        .expect("the queue should become idle");
 }
 
 #[actix_rt::test]
@@ -1149,7 +1159,11 @@ async fn each_source_address_has_its_own_connection_limit() {
         while count() < (answered + 3).min(8) {
             sink.arrived.notified().await;
         }
-        assert!(count() <= answered + 3, "{} messages arrived with {answered} acknowledged", count());
+        assert!(
+            count() <= answered + 3,
+            "{} messages arrived with {answered} acknowledged",
+            count()
+        );
         gate.add_permits(1);
     }
     site.queue.until_empty().await;
@@ -1199,7 +1213,10 @@ async fn suppressed_and_malformed_recipients_bounce_without_a_connection() {
     assert_eq!(said, [(RecordType::Bounce, suppressed), (RecordType::Bounce, malformed)]);
     assert_eq!(rows[0].queue, "x.example/{default}");
     site.queue.look(|state| {
-        assert!(state.reports.iter().all(|report| report.notice.is_some()), "the sender gets a DSN");
+        assert!(
+            state.reports.iter().all(|report| report.notice.is_some()),
+            "the sender gets a DSN"
+        );
     });
     assert!(sink.messages().is_empty());
 }

@@ -312,7 +312,10 @@ mod tests {
         assert!(goes_on(&mut holding(&admission, LONG_BYTES - 1)), "small messages need no lane");
         // The client holding the first lane abandons its message.
         ahead[0].resize(0, MAX);
-        assert!(!goes_on(&mut holding(&admission, LONG_BYTES)), "an earlier waiter gets the lane first");
+        assert!(
+            !goes_on(&mut holding(&admission, LONG_BYTES)),
+            "an earlier waiter gets the lane first"
+        );
         assert!(waiting.now_or_never().is_some());
     }
 
@@ -322,7 +325,9 @@ mod tests {
             let admission = Admission::new(Arc::default());
             let mut ahead = take_all_lanes(&admission);
             let _others = holding(&admission, others_bytes);
-            let Lane::Held { since, .. } = &mut ahead[0].lane else { panic!("the lease holds no lane") };
+            let Lane::Held { since, .. } = &mut ahead[0].lane else {
+                panic!("the lease holds no lane")
+            };
             *since -= 2 * SLOW;
             assert!(goes_on(&mut ahead[0]));
             assert_eq!(goes_on(&mut holding(&admission, LONG_BYTES)), expected, "{others_bytes}");

@@ -245,7 +245,9 @@ impl Caller {
         }
         let mut lease = self.shared.admission.lease();
         let reading = receive(config, body, &mut lease);
-        let late = |_| no(StatusCode::REQUEST_TIMEOUT, "timed out", "the request body did not arrive in time");
+        let late = |_| {
+            no(StatusCode::REQUEST_TIMEOUT, "timed out", "the request body did not arrive in time")
+        };
         let json = timeout(BODY_TIMEOUT, reading).await.map_err(late)??;
         if config.api.log_data {
             self.log(">>>", &json);

@@ -403,9 +403,15 @@ impl Taker {
         let moving = blocking(move || {
             let path = self.path(&file);
             let target = disk::set_aside(&path, &self.pickup.bad_directory).map_err(|error| {
-                Trouble::PutOff(format!("{why}; cannot move the file to the bad directory: {error}"))
+                Trouble::PutOff(format!(
+                    "{why}; cannot move the file to the bad directory: {error}"
+                ))
             })?;
-            warn!("pickup: rejected {} and moved it to {}: {why}", path.display(), target.display());
+            warn!(
+                "pickup: rejected {} and moved it to {}: {why}",
+                path.display(),
+                target.display()
+            );
             Ok(())
         });
         moving.await.map_or_else(End::Trouble, |()| End::Gone)

@@ -704,7 +704,11 @@ fn an_open_connection_uses_the_new_virtual_mta_after_a_reload() {
         client.message("A: b\r\n", "250").await;
         let stored = site.store.stored.lock();
         let vmtas = stored.iter().map(|one| one.envelope.recipients[0].queue.vmta.as_str());
-        assert_eq!(vmtas.collect::<Vec<_>>(), ["old", "new"], "mail for a removed virtual MTA would bounce");
+        assert_eq!(
+            vmtas.collect::<Vec<_>>(),
+            ["old", "new"],
+            "mail for a removed virtual MTA would bounce"
+        );
     });
 }
 
@@ -965,7 +969,11 @@ fn a_failed_merge_is_retried_with_the_same_ids() {
         let mut client = site.greeted().await;
         merge(&mut client, &recipients, "250").await;
         let ids = site.store.ids();
-        assert_eq!((ids.len(), &ids[..2]), (4, &ids[2..]), "the queue needs the same ids to detect duplicates");
+        assert_eq!(
+            (ids.len(), &ids[..2]),
+            (4, &ids[2..]),
+            "the queue needs the same ids to detect duplicates"
+        );
         assert_ne!(ids[0], ids[1]);
         // The client received the reply, so sending the merge again is intentional.
         merge(&mut client, &recipients, "250").await;

@@ -328,7 +328,9 @@ impl Queue {
         let waited_for = self.members.values().filter(at_work);
         let drained = join_all(waited_for.map(|member| member.proposer.stop()));
         if tokio::time::timeout(DRAIN, drained).await.is_err() {
-            tracing::warn!("timed out waiting for pending commands at shutdown, some were not answered");
+            tracing::warn!(
+                "timed out waiting for pending commands at shutdown, some were not answered"
+            );
         }
         for (id, member) in self.members.iter() {
             member.group.stop().await;
@@ -348,7 +350,9 @@ impl Queue {
             purges.extend(group.bound_log(share).await.map(|upto| group.bounded(upto)));
         }
         if let Err(error) = self.turn_buffer(join_all(purges)).await {
-            tracing::warn!("cannot flush the buffer of message bodies, write amplification will rise: {error}");
+            tracing::warn!(
+                "cannot flush the buffer of message bodies, write amplification will rise: {error}"
+            );
         }
         if let Err(error) = self.reader.read(|database| database.uncache_logs()).await {
             tracing::debug!("cannot evict the write-ahead logs from the page cache: {error}");

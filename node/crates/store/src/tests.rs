@@ -257,7 +257,11 @@ async fn a_large_body_is_stored_in_chunks() {
     let body: Bytes = (0..3_500_000u32).map(|i| (i % 251) as u8).collect();
     let at = submit(&queue, testing::submission(1, &["a@x.example"], body.clone())).await;
     let Whole { stored, body: at_hand } = queue.whole(at, 0).await.unwrap();
-    assert_eq!(at_hand.unwrap().as_ptr(), body.as_ptr(), "the received buffer is reused for sending");
+    assert_eq!(
+        at_hand.unwrap().as_ptr(),
+        body.as_ptr(),
+        "the received buffer is reused for sending"
+    );
     assert_eq!(stored.envelope.size_bytes, body.len() as u64);
     assert_eq!(queue.whole(at, 3_499_999).await.unwrap().body, None);
     let Whole { stored, body: read } = queue.whole(at, 3_500_000).await.unwrap();
@@ -715,7 +719,10 @@ async fn a_clock_that_is_ahead_does_not_undo_a_revocation() {
     }
     let mut cluster = queue.cluster();
     let seen = cluster.wait_for(|cluster| cluster.passes.contains_key(&next)).await;
-    assert!(seen.unwrap().is_revoked(&revoked), "the certificate is unexpired for another two months");
+    assert!(
+        seen.unwrap().is_revoked(&revoked),
+        "the certificate is unexpired for another two months"
+    );
     assert!(queue.now() < days_ago(364), "ticket secrets use the same corrected clock");
     queue.shutdown().await;
 }

@@ -35,7 +35,8 @@ impl WebServers for ToWebServers {
     fn post<'a>(&'a self, path: &'a str, batch: Batch) -> BoxFuture<'a, Result<Answer, String>> {
         async move {
             let config = self.config.load_full();
-            let to = find(&config, path).ok_or_else(|| format!("{path} no longer has a webhook"))?;
+            let to =
+                find(&config, path).ok_or_else(|| format!("{path} no longer has a webhook"))?;
             let Batch { name, key, media_type, body } = batch;
             let (began, length_bytes) = (monotonic(), body.len());
             let posted = self.posting.post(&to.endpoint, Post { media_type, key, body }).await;

@@ -56,10 +56,10 @@ pub(crate) fn next_step(parts: &Parts) -> Option<&'static str> {
     let config = parts.config.load();
     let is_member = parts.queue.cluster().borrow().identity.is_some();
     match (config.is_part, is_member) {
-        (true, true) => {
-            Some("not accepting mail yet: provide the shared configuration with `mtactl config \
-                 push`")
-        }
+        (true, true) => Some(
+            "not accepting mail yet: provide the shared configuration with `mtactl config \
+                 push`",
+        ),
         (true, false) => Some(
             "not accepting mail yet: create a cluster with `mtactl cluster init` and `mtactl \
              config push`, or start with --join and --token to join one",
@@ -82,9 +82,11 @@ fn refused(text: impl Into<String>) -> Refusal {
 /// Converts the failure to commit a cluster change into an admin error.
 pub(crate) fn unavailable(error: ReportError) -> Refusal {
     Refusal::Unavailable(match error {
-        ReportError::LostLeadership => "the cluster did not commit the change in time: no majority of its nodes is \
+        ReportError::LostLeadership => {
+            "the cluster did not commit the change in time: no majority of its nodes is \
              reachable, or the leader is changing (see mtactl cluster status)"
-            .to_owned(),
+                .to_owned()
+        }
         ReportError::Stopping => "mtad is stopping".to_owned(),
         ReportError::TooLarge => "the change is too large to replicate".to_owned(),
     })
@@ -226,7 +228,9 @@ impl Port {
             }
             (Succession::End, Some(false)) => Change::forget_authority(),
             (Succession::End, Some(true)) => {
-                return Err(refused("the new CA is not in use yet, because a node does not trust it"));
+                return Err(refused(
+                    "the new CA is not in use yet, because a node does not trust it",
+                ));
             }
             (Succession::End, None) => return Err(refused("there is no previous CA")),
         };

@@ -38,7 +38,10 @@ pub fn survive(path: &Path) -> Result<bool> {
     };
     go_on_alone(&opening.local, &credentials, &repair::store_dir(spool))?;
     repair::write_peers(spool, &BTreeMap::new()).context("cannot write the list of peers")?;
-    say(format_args!("mtad: {} is now the only member of its cluster and can be started", card.node));
+    say(format_args!(
+        "mtad: {} is now the only member of its cluster and can be started",
+        card.node
+    ));
     Ok(true)
 }
 
@@ -59,7 +62,7 @@ pub(crate) fn go_on_alone(
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    runtime
-        .block_on(queue::survive(options))
-        .with_context(|| format!("cannot force a single-node cluster for the queue in {}", spool.display()))
+    runtime.block_on(queue::survive(options)).with_context(|| {
+        format!("cannot force a single-node cluster for the queue in {}", spool.display())
+    })
 }

@@ -60,8 +60,10 @@ impl Standing {
         let tls = web.tls.as_ref().filter(|_| !web.addresses().is_empty());
         let browsers = tls.map(acceptor::for_browsers).transpose();
         let browsers = browsers.unwrap_or_else(|failed| {
-            error!("cannot reload the web monitor's certificates, it keeps the previous ones: \
-                 {failed}");
+            error!(
+                "cannot reload the web monitor's certificates, it keeps the previous ones: \
+                 {failed}"
+            );
             self.0.lock().browsers.clone()
         });
         let mut tries = self.0.lock();

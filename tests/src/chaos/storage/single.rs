@@ -96,7 +96,8 @@ async fn salvage(directory: &Path, damaged: &Damaged) -> Result<bool> {
     let has_copy = spool.any(|e| e.file_name().to_string_lossy().starts_with("store.damaged-"));
     ensure!(has_copy, "the salvage kept no copy of the store: {report}");
     ensure!(report.contains(&damaged.name), "the report does not name the file: {report}");
-    let (_, losses) = report.split_once("Known losses:").context("the report has no section on losses")?;
+    let (_, losses) =
+        report.split_once("Known losses:").context("the report has no section on losses")?;
     Ok(!losses.trim_start().starts_with("none"))
 }
 

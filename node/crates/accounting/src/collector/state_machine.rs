@@ -191,7 +191,10 @@ impl<D: Disk> Collecting<D> {
             match codec::read_record(&row.record) {
                 Ok(record) if self.archive.has_row(partition, at, &record) => {}
                 Ok(record) => rows.push(record),
-                Err(error) => error!("cannot decode accounting row {partition}:{}.{}, skipping it: {error}", at.index, at.n),
+                Err(error) => error!(
+                    "cannot decode accounting row {partition}:{}.{}, skipping it: {error}",
+                    at.index, at.n
+                ),
             }
         }
         if mark > before {
@@ -242,7 +245,9 @@ fn read_marks(view: &dyn View) -> Result<Marks, MachineError> {
 }
 
 fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], MachineError> {
-    bytes.try_into().map_err(|_| MachineError::Inconsistent("a stored number has the wrong length".into()))
+    bytes
+        .try_into()
+        .map_err(|_| MachineError::Inconsistent("a stored number has the wrong length".into()))
 }
 
 fn unreadable(error: prost::DecodeError) -> MachineError {

@@ -59,11 +59,17 @@ impl GiveWay {
             return;
         }
         let Some(next) = self.groups.successors(group).first().copied() else {
-            return warn!("cannot write accounting files, and no other node can take over as collector");
+            return warn!(
+                "cannot write accounting files, and no other node can take over as collector"
+            );
         };
         match self.groups.transfer(group, next).await {
-            Ok(()) => info!("cannot write accounting files, transferring the collector role to {next}"),
-            Err(reason) => warn!("cannot transfer the accounting collector role to {next}: {reason}"),
+            Ok(()) => {
+                info!("cannot write accounting files, transferring the collector role to {next}")
+            }
+            Err(reason) => {
+                warn!("cannot transfer the accounting collector role to {next}: {reason}")
+            }
         }
     }
 }

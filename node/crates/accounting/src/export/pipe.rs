@@ -178,7 +178,10 @@ impl Pipe {
         match written.await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(e)) => Err(e.to_string()),
-            Err(_) => Err(format!("the program did not read its input within {} s", self.write_timeout.as_secs())),
+            Err(_) => Err(format!(
+                "the program did not read its input within {} s",
+                self.write_timeout.as_secs()
+            )),
         }
     }
 
@@ -210,7 +213,10 @@ impl Pipe {
     fn report_lost(&self) {
         let lost = self.lost.swap(0, Ordering::Relaxed);
         if lost > 0 {
-            warn!("{lost} accounting records could not be passed to \"{}\" and were dropped", self.name);
+            warn!(
+                "{lost} accounting records could not be passed to \"{}\" and were dropped",
+                self.name
+            );
         }
     }
 }

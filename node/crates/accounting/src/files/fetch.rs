@@ -125,7 +125,9 @@ impl From<Status> for FetchError {
     fn from(status: Status) -> Self {
         match status.code() {
             Code::NotFound => Self::NoCopy,
-            Code::Unimplemented => Self::Failed("the replica's version does not support file transfer".to_owned()),
+            Code::Unimplemented => {
+                Self::Failed("the replica's version does not support file transfer".to_owned())
+            }
             _ => Self::Failed(status.message().to_owned()),
         }
     }
@@ -159,7 +161,11 @@ pub(crate) async fn fetch(channel: Channel, file: &Item, applied: u64) -> Result
         opened = Some(writing.await.map_err(failed)?.map_err(failed)?);
         at = end;
     }
-    if at == file.length_bytes { Ok(()) } else { Err(failed("the replica sent only part of the file")) }
+    if at == file.length_bytes {
+        Ok(())
+    } else {
+        Err(failed("the replica sent only part of the file"))
+    }
 }
 
 /// Writes one chunk, and syncs after the last one. A finished file that has been removed in the

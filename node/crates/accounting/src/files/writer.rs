@@ -199,8 +199,10 @@ impl<D: Disk> Archive<D> {
     pub(crate) fn expect(&mut self, entry: &wire::Entry, founding: u64, index: u64, marks: &Marks) {
         self.follow(founding);
         if rewind::follow(&mut self.ledger, index, Timestamp(entry.now_ms), marks) {
-            warn!("the store is older than the accounting files, rows already in the files will be \
-                 skipped");
+            warn!(
+                "the store is older than the accounting files, rows already in the files will be \
+                 skipped"
+            );
         }
     }
 

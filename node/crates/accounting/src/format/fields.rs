@@ -321,7 +321,9 @@ mod tests {
             types
         };
         for (name, types) in convoy_config::schema::record_fields::FIELDS {
-            let field = find(name).unwrap_or_else(|| panic!("the configuration accepts {name}, but it is not in the field table"));
+            let field = find(name).unwrap_or_else(|| {
+                panic!("the configuration accepts {name}, but it is not in the field table")
+            });
             assert_eq!(sorted(field.types.to_vec()), sorted(types.to_vec()), "{name}");
         }
         for field in FIELDS {

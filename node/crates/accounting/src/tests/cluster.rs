@@ -150,7 +150,8 @@ impl Connect for ToLeader {
 
     fn collector(&self) -> BoxFuture<'_, Result<Channel, NoCollector>> {
         async move {
-            let leader = self.leader().ok_or_else(|| NoCollector("the group has no leader".to_owned()))?;
+            let leader =
+                self.leader().ok_or_else(|| NoCollector("the group has no leader".to_owned()))?;
             self.queue.peers().channel(leader).map_err(NoCollector)
         }
         .boxed()

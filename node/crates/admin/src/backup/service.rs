@@ -57,8 +57,7 @@ impl Backups for Service {
 impl Service {
     async fn make(&self, is_local: bool, who: String) -> Result<proto::SaveReply, Status> {
         if !is_local {
-            let hint =
-                "; `mtactl --local backup` saves this node's copy, which may be out of date";
+            let hint = "; `mtactl --local backup` saves this node's copy, which may be out of date";
             self.catch_up(hint).await?;
         }
         let state = self.export().await?;

@@ -98,7 +98,9 @@ pub(crate) async fn revoke(
     request: proto::OperatorRevokeRequest,
 ) -> Result<proto::OperatorRevokeReply, Status> {
     let what = match (request.name.as_str(), request.serial.as_str()) {
-        ("", "") => return Err(Status::invalid_argument("an operator name or a serial number is required")),
+        ("", "") => {
+            return Err(Status::invalid_argument("an operator name or a serial number is required"));
+        }
         ("", serial) => Revoke::Serial(serial.parse().map_err(|_| {
             Status::invalid_argument(format!("`{serial}` is not a valid serial number"))
         })?),

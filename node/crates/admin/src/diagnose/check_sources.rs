@@ -32,7 +32,9 @@ pub(crate) async fn check(
 ) -> Result<proto::CheckSourcesReply, Status> {
     let proto::CheckSourcesRequest { vmta, blocklists } = request;
     if blocklists.len() > LISTS_MAX || blocklists.iter().any(String::is_empty) {
-        return Err(refused(format_args!("give at most {LISTS_MAX} blocklists, none with an empty name")));
+        return Err(refused(format_args!(
+            "give at most {LISTS_MAX} blocklists, none with an empty name"
+        )));
     }
     let config = ports.runtime.config();
     if !vmta.is_empty() && !config.vmtas.contains_key(&vmta) {
@@ -121,7 +123,8 @@ async fn listed(dns: &dyn Resolve, list: &str, address: IpAddr) -> Option<String
         Err(DnsError::NoSuchDomain | DnsError::NoRecords) => {
             let test = ask(ALWAYS_LISTED).await;
             let is_none = matches!(test, Err(DnsError::NoSuchDomain | DnsError::NoRecords));
-            return is_none.then(|| format!("{list} is not a blocklist: it does not list 127.0.0.2"));
+            return is_none
+                .then(|| format!("{list} is not a blocklist: it does not list 127.0.0.2"));
         }
     };
     let codes = joined(&found);

@@ -243,7 +243,9 @@ async fn follow(teller: &Teller, route: &Route, ports: &Ports) -> Result<(), Gon
     for stop in targets {
         for address in addresses(teller, dns, &stop.host).await? {
             if left == 0 {
-                return teller.fact(format!("only the first {MOST_HOSTS} addresses are checked")).await;
+                return teller
+                    .fact(format!("only the first {MOST_HOSTS} addresses are checked"))
+                    .await;
             }
             left -= 1;
             if connect || use_dane || use_mta_sts {

@@ -95,18 +95,39 @@ fn node(page: &mut Page, figures: &Figures) {
         label("node", &node.node.to_string()),
         label("host", &node.host_name)
     );
-    page.family("convoy_info", "gauge", "Always 1; the labels give the node's version, id and host name.", [(labels, 1)]);
+    page.family(
+        "convoy_info",
+        "gauge",
+        "Always 1; the labels give the node's version, id and host name.",
+        [(labels, 1)],
+    );
     let ready = u8::from(figures.readiness.is_ok());
     page.one("convoy_ready", "gauge", "1 while the node accepts mail, otherwise 0.", ready);
     let why = figures.readiness.err().map(|why| (label("reason", &why.to_string()), 1));
-    page.family("convoy_unready", "gauge", "1 while the node is not accepting mail; the label reason says why.", why);
+    page.family(
+        "convoy_unready",
+        "gauge",
+        "1 while the node is not accepting mail; the label reason says why.",
+        why,
+    );
     let started = node.started.as_secs();
-    page.one("convoy_start_time_seconds", "gauge", "Start time of the node, as Unix time.", started);
+    page.one(
+        "convoy_start_time_seconds",
+        "gauge",
+        "Start time of the node, as Unix time.",
+        started,
+    );
     let free = node.free_bytes;
     page.one("convoy_store_free_bytes", "gauge", "Free space on the spool's file system.", free);
-    page.one("convoy_store_size_bytes", "gauge", "Size of the spool's file system.", node.size_bytes);
+    page.one(
+        "convoy_store_size_bytes",
+        "gauge",
+        "Size of the spool's file system.",
+        node.size_bytes,
+    );
     page.one("convoy_memory_bytes", "gauge", "Memory in use by the node.", node.memory_bytes);
-    let about = "Memory available to the node: the machine's memory, or the node's limit if it has one.";
+    let about =
+        "Memory available to the node: the machine's memory, or the node's limit if it has one.";
     page.one("convoy_memory_limit_bytes", "gauge", about, node.most_memory_bytes);
 }
 
@@ -129,7 +150,12 @@ fn mail(page: &mut Page, figures: &Figures) {
     let about = "Size of the queued messages in the partitions that this node leads, counted once per \
          recipient.";
     page.one("convoy_queue_bytes", "gauge", about, figures.bytes);
-    page.one("convoy_queues", "gauge", "Non-empty queues in the partitions that this node leads.", figures.queues);
+    page.one(
+        "convoy_queues",
+        "gauge",
+        "Non-empty queues in the partitions that this node leads.",
+        figures.queues,
+    );
     let age_s = figures.oldest.map(|oldest| figures.now.since(oldest).as_secs());
     page.family(
         "convoy_queue_oldest_seconds",
@@ -145,8 +171,7 @@ fn mail(page: &mut Page, figures: &Figures) {
          node leads.",
         figures.held.map(|(by, n)| (label("by", by), n)),
     );
-    let about =
-        "Recipients marked since startup because it is unknown whether their message was \
+    let about = "Recipients marked since startup because it is unknown whether their message was \
          delivered.";
     page.one("convoy_unknown_recipients_total", "counter", about, figures.unknown);
     let directions = [("in", figures.inbound), ("out", figures.outbound)];
@@ -178,7 +203,8 @@ fn mail(page: &mut Page, figures: &Figures) {
 fn attempts(page: &mut Page, attempts: &Attempts) {
     let about = "Deferrals (temporary failures) of recipients since startup; each attempt counts.";
     page.one("convoy_deferred_recipients_total", "counter", about, attempts.deferred);
-    let about = "Recipients held since startup because their delivery result could not be recorded.";
+    let about =
+        "Recipients held since startup because their delivery result could not be recorded.";
     page.one("convoy_unrecorded_recipients_total", "counter", about, attempts.unrecorded);
     page.family(
         "convoy_bounced_recipients_total",

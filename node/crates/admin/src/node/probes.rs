@@ -58,7 +58,11 @@ impl Site for Node {
 
     async fn answer(&self, asked: Asked) -> Answer {
         if asked.method != Method::GET && asked.method != Method::HEAD {
-            return reply(StatusCode::METHOD_NOT_ALLOWED, PLAIN, "only GET and HEAD are allowed\n".into());
+            return reply(
+                StatusCode::METHOD_NOT_ALLOWED,
+                PLAIN,
+                "only GET and HEAD are allowed\n".into(),
+            );
         }
         match asked.uri.path() {
             "/health/live" => reply(StatusCode::OK, PLAIN, "live\n".into()),

@@ -34,7 +34,11 @@ pub(crate) fn metrics() -> String {
         metric("process_virtual_memory_bytes", "Virtual memory size.", bytes("VmSize:")),
         metric("process_open_fds", "Open file descriptors.", open_descriptors()),
         metric("process_max_fds", "Maximum number of open file descriptors.", limit),
-        metric("process_start_time_seconds", "Start time of the process, as Unix time.", rounded(started)),
+        metric(
+            "process_start_time_seconds",
+            "Start time of the process, as Unix time.",
+            rounded(started),
+        ),
         metric("process_threads", "Operating system threads.", keyed(&status, "Threads:")),
         shortages(),
     ]

@@ -280,7 +280,9 @@ fn refusing(node: &NodeFigures) -> String {
         Pressure::Crowded { recipients } => {
             format!("{recipients} recipients wait, and spool-max-recipients allows no more")
         }
-        Pressure::LowMemory => "mtad uses more memory than max-memory-usage-percent allows".to_owned(),
+        Pressure::LowMemory => {
+            "mtad uses more memory than max-memory-usage-percent allows".to_owned()
+        }
     }
 }
 

@@ -161,7 +161,9 @@ pub(crate) async fn forget(
 ) -> Result<proto::ForgetBrokenTlsReply, Status> {
     let host = request.host;
     if host.is_empty() || host.len() > WORD_MOST {
-        return Err(Status::invalid_argument("a host is required: tls forget HOST, ADDRESS or '*'"));
+        return Err(Status::invalid_argument(
+            "a host is required: tls forget HOST, ADDRESS or '*'",
+        ));
     }
     let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| {
         let request = proto::ForgetBrokenTlsRequest { host: host.clone() };

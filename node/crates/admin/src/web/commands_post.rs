@@ -101,7 +101,10 @@ impl Pages {
         server: &Server,
     ) -> Result<Command, Told> {
         if asked.content.is_none() {
-            return Err((StatusCode::BAD_REQUEST, "The request body is incomplete or too large.".to_owned()));
+            return Err((
+                StatusCode::BAD_REQUEST,
+                "The request body is incomplete or too large.".to_owned(),
+            ));
         }
         let refusal = |text: &str| Err((StatusCode::FORBIDDEN, text.to_owned()));
         if role < NEEDED {
@@ -149,7 +152,10 @@ impl Pages {
                 error!("a command of the web monitor failed: {failed}");
                 (StatusCode::INTERNAL_SERVER_ERROR, "Internal error: see the log.".to_owned())
             }
-            Err(_late) => (StatusCode::OK, "The command is still running; its result will be in the log.".to_owned()),
+            Err(_late) => (
+                StatusCode::OK,
+                "The command is still running; its result will be in the log.".to_owned(),
+            ),
         }
     }
 }

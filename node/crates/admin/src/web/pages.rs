@@ -298,7 +298,9 @@ fn commands(html: &mut Html, queue: &str, token: &str) {
     html.markup("</form>");
     form(html);
     // A required checkbox makes the browser demand confirmation before it submits the form.
-    html.markup("<label><input type=\"checkbox\" required> permanently delete all its mail</label>");
+    html.markup(
+        "<label><input type=\"checkbox\" required> permanently delete all its mail</label>",
+    );
     button(html, "delete --queue=", "Delete");
     html.markup("</form>");
 }
@@ -308,8 +310,10 @@ fn queue(html: &mut Html, listed: &Listed<proto::QueueRow>, frame: &Frame<'_>) {
     missing(html, &listed.end.missing);
     if listed.rows.is_empty() {
         html.paragraph(match frame.nodes > 1 && !frame.ask.everywhere {
-            true => "This queue is empty on this node. Other nodes may have mail in it: switch to \
-                 all nodes.",
+            true => {
+                "This queue is empty on this node. Other nodes may have mail in it: switch to \
+                 all nodes."
+            }
             false => "This queue is empty.",
         });
     }

@@ -38,6 +38,7 @@ fn count(test: &str, rounds: u64) -> u64 {
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
     let collected = said.lines().find_map(|line| line.split_once("Collected :"));
-    let (_, number) = collected.unwrap_or_else(|| panic!("no instruction count in the output of callgrind: {said}"));
+    let (_, number) = collected
+        .unwrap_or_else(|| panic!("no instruction count in the output of callgrind: {said}"));
     number.trim().parse().expect("callgrind prints the instruction count as a number")
 }

@@ -134,7 +134,9 @@ impl Whereabouts {
     pub(super) fn went_down(&self, node: NodeId) {
         self.update(|facts| {
             if facts.cluster.members.contains_key(&node) && facts.down.insert(node) {
-                tracing::warn!("{node} does not respond, its source addresses are temporarily not used");
+                tracing::warn!(
+                    "{node} does not respond, its source addresses are temporarily not used"
+                );
                 self.alarm.notify_one();
             }
         });
@@ -222,7 +224,11 @@ mod tests {
         let known = Whereabouts::new(ME);
         assert_eq!(known.places(address(1)), here());
         known.set_present(BTreeSet::new());
-        assert_eq!(known.places(address(1)), here(), "a missing address is only detected when binding");
+        assert_eq!(
+            known.places(address(1)),
+            here(),
+            "a missing address is only detected when binding"
+        );
         known.set_cluster(cluster(&[(1, &[], Standing::Active)]));
         assert!(known.is_alone());
         known.set_cluster(cluster(&[(1, &[], Standing::Active), (2, &[], Standing::Active)]));
@@ -240,7 +246,11 @@ mod tests {
             (4, &[5], Standing::Removing),
         ]));
         assert_eq!(known.places(address(1)), Places { here: true, ..on(&[3]) });
-        assert_eq!(known.places(address(2)), had(1), "the address has disappeared since this node announced it");
+        assert_eq!(
+            known.places(address(2)),
+            had(1),
+            "the address has disappeared since this node announced it"
+        );
         assert_eq!(known.places(address(3)), on(&[2]));
         assert_eq!(known.places(address(4)), on(&[2, 3]));
         assert_eq!(known.places(address(5)), had(4));

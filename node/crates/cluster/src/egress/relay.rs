@@ -148,7 +148,9 @@ async fn from_leader(
                 if shared.intake.lock().take(bytes.len()).is_err() {
                     return Over::Rules("the leader exceeded the flow control window");
                 }
-                let Some(kept) = &kept else { return Over::Rules("the leader sent data after the end of the stream") };
+                let Some(kept) = &kept else {
+                    return Over::Rules("the leader sent data after the end of the stream");
+                };
                 // A closed channel is ignored: after a write error, the tunnel continues until the
                 // server's side has been read to its end.
                 if let Err(mpsc::error::TrySendError::Full(_)) = kept.try_send(bytes) {

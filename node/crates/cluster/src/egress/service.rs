@@ -182,7 +182,9 @@ impl Passing<'_> {
                 tracing::error!("closing the tunnel of {leader} from {source}: {what}");
             }
             Over::Idle => {
-                tracing::warn!("closing the idle tunnel of {leader} from {source} to {destination}");
+                tracing::warn!(
+                    "closing the idle tunnel of {leader} from {source} to {destination}"
+                );
             }
         }
     }

@@ -334,7 +334,10 @@ mod tests {
         journal.took_over(at.group, 8);
         assert!(!journal.awaits_mark(at, 8) && journal.awaits_mark(at, 9));
         let ticket = journal.begin(one);
-        assert!(!journal.awaits_mark(at, 8), "an open transaction that is not in doubt causes no wait");
+        assert!(
+            !journal.awaits_mark(at, 8),
+            "an open transaction that is not in doubt causes no wait"
+        );
         journal.end(ticket, false);
         assert!(journal.awaits_mark(at, 8) && !journal.awaits_mark(other, 8));
         journal.end(ticket, true);

@@ -145,7 +145,10 @@ mod tests {
     #[test]
     fn updates_apply_in_order_and_a_gap_requests_the_full_state() {
         let foreign = Foreign::default();
-        assert!(foreign.take(NodeId(5), tell(4, false, &[1], &[])), "the first update must be a full state");
+        assert!(
+            foreign.take(NodeId(5), tell(4, false, &[1], &[])),
+            "the first update must be a full state"
+        );
         assert!(!foreign.take(NodeId(5), tell(5, true, &[1, 2], &[])));
         assert!(!foreign.take(NodeId(5), tell(6, false, &[3], &[1])));
         assert_eq!(open(&foreign), [2, 3]);

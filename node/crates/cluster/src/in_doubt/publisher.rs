@@ -154,7 +154,11 @@ mod tests {
         assert_eq!(listener.next(false, false), Some(true), "the first update is a full state");
         assert_eq!(listener.next(true, false), None, "the previous update is still in flight");
         listener.answered(true);
-        assert_eq!(listener.next(false, false), Some(true), "the peer missed the changes made in the meantime");
+        assert_eq!(
+            listener.next(false, false),
+            Some(true),
+            "the peer missed the changes made in the meantime"
+        );
         listener.answered(true);
         assert_eq!(listener.next(false, false), None);
         assert_eq!(listener.next(true, false), Some(false));

@@ -89,10 +89,14 @@ async fn new_leader_marks_the_in_doubt_deliveries_of_the_old_one() {
         let left = foreign.left_behind(group, u64::MAX);
         left.iter().flat_map(|(_, dots)| dots).count()
     };
-    world.until("the other nodes know both transactions", || foreigns.iter().all(|f| heard(f) == 2)).await;
+    world
+        .until("the other nodes know both transactions", || foreigns.iter().all(|f| heard(f) == 2))
+        .await;
     journal.end(done, true);
     world
-        .until("the other nodes know that one transaction has ended", || foreigns.iter().all(|f| heard(f) == 1))
+        .until("the other nodes know that one transaction has ended", || {
+            foreigns.iter().all(|f| heard(f) == 1)
+        })
         .await;
 
     for task in sending {
@@ -110,7 +114,10 @@ async fn new_leader_marks_the_in_doubt_deliveries_of_the_old_one() {
     let unknown = unknown.unwrap();
     assert_eq!((unknown.node, unknown.term, unknown.at), (old, term, Timestamp(77)));
     assert_eq!(world.queue(new).load(at).await.unwrap().waiting[1].unknown, None);
-    assert!(foreigns.iter().any(|foreign| heard(foreign) == 0), "the transaction is forgotten once it is marked");
+    assert!(
+        foreigns.iter().any(|foreign| heard(foreign) == 0),
+        "the transaction is forgotten once it is marked"
+    );
 
     // The old leader restarts and finds the same transaction in its own journal.
     world.start(old).await;

@@ -67,7 +67,8 @@ impl JoinService {
     async fn let_in(&self, request: proto::JoinRequest) -> Result<proto::JoinReply, Status> {
         let cluster = Arc::clone(&self.meta.cluster().borrow());
         let identity = cluster.identity.as_ref();
-        let identity = identity.ok_or_else(|| Status::unavailable("this node does not belong to a cluster yet"))?;
+        let identity = identity
+            .ok_or_else(|| Status::unavailable("this node does not belong to a cluster yet"))?;
         let authority = Authority::of(identity).map_err(|e| Status::internal(e.to_string()))?;
         let host = check(&request, &cluster)?;
         // Connect back only if the token is valid, so that an unauthenticated client cannot make
@@ -114,7 +115,9 @@ impl JoinService {
         for (node, _) in former {
             match self.meta.change(Change::set_standing(*node, Standing::Removing)).await {
                 Ok(_) => info!("{new} has the address of {node}, removing {node}"),
-                Err(error) => warn!("{new} has the address of {node}, which could not be removed: {error}"),
+                Err(error) => {
+                    warn!("{new} has the address of {node}, which could not be removed: {error}")
+                }
             }
         }
     }

@@ -318,7 +318,10 @@ impl Steward {
         if group == GroupId::ACCOUNTING
             && let Some(reason) = self.collecting.hindrance(next).await
         {
-            return memory.tell(group, &Moved::Waiting(format!("{next} cannot become the accounting collector: {reason}")));
+            return memory.tell(
+                group,
+                &Moved::Waiting(format!("{next} cannot become the accounting collector: {reason}")),
+            );
         }
         self.give_way(group, next).await;
     }

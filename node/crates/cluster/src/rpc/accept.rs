@@ -298,7 +298,10 @@ impl AsyncRead for Connection {
     ) -> Poll<io::Result<()>> {
         if self.cut.poll_unpin(cx).is_ready() {
             self.cut = std::future::ready(()).boxed();
-            let error = io::Error::new(io::ErrorKind::ConnectionAborted, "the connection is no longer authorised");
+            let error = io::Error::new(
+                io::ErrorKind::ConnectionAborted,
+                "the connection is no longer authorised",
+            );
             return Poll::Ready(Err(error));
         }
         Pin::new(&mut self.stream).poll_read(cx, buffer)

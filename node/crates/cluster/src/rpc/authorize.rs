@@ -68,7 +68,9 @@ where
         if let Err(status) = judge((self.needs)(path), caller.as_ref()) {
             let who = match &caller {
                 Some(Caller::Known(peer)) => Some(peer.to_string()),
-                Some(Caller::Stranger(from)) => Some(format!("an unauthenticated client at {from}")),
+                Some(Caller::Stranger(from)) => {
+                    Some(format!("an unauthenticated client at {from}"))
+                }
                 // A removed node retries constantly, and was already logged when it connected.
                 Some(Caller::Removed(_)) => None,
                 None => Some("nobody".to_owned()),
@@ -97,9 +99,9 @@ fn judge(need: Need, caller: Option<&Caller>) -> Result<(), Status> {
              join as a new node"
         ))),
         (Need::Nothing, Some(_)) | (_, Some(Caller::Known(Peer::Node(_)))) => Ok(()),
-        (_, Some(Caller::Stranger(_))) => {
-            Err(Status::unauthenticated("this call requires a certificate issued by the cluster's CA"))
-        }
+        (_, Some(Caller::Stranger(_))) => Err(Status::unauthenticated(
+            "this call requires a certificate issued by the cluster's CA",
+        )),
         (Need::Node, Some(Caller::Known(Peer::Operator { .. }))) => {
             Err(Status::permission_denied("only cluster nodes may make this call"))
         }

@@ -242,7 +242,8 @@ async fn connection_closes_when_its_member_is_removed() {
     let mut here = fixture.next().await;
     let reading = tokio::spawn(async move { here.read_u8().await });
     fixture.cluster.send_replace(cluster(&[1]));
-    let ended = tokio::time::timeout(PATIENCE, reading).await.expect("the connection is closed").unwrap();
+    let ended =
+        tokio::time::timeout(PATIENCE, reading).await.expect("the connection is closed").unwrap();
     assert_eq!(ended.unwrap_err().kind(), std::io::ErrorKind::ConnectionAborted);
 }
 

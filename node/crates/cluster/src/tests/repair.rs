@@ -114,7 +114,9 @@ async fn follower_restored_from_an_old_disk_catches_up() {
     fs::rename(&old, &store).unwrap();
     world.start(follower).await;
     world
-        .until("the follower has the message again", || world.figures(follower, GROUP).applied >= at.index)
+        .until("the follower has the message again", || {
+            world.figures(follower, GROUP).applied >= at.index
+        })
         .await;
     assert_eq!(world.queue(follower).body(at).await, Some(text(1)));
 }
@@ -124,7 +126,11 @@ async fn the_scrub_replaces_a_damaged_body_with_that_of_a_peer() {
     let mut world = World::of(3, 1).await;
     let [leader, follower, _] = roles(&world);
     let at = submit(&world, leader, 1).await;
-    world.until("the follower has applied the entry", || world.figures(follower, GROUP).applied >= at.index).await;
+    world
+        .until("the follower has applied the entry", || {
+            world.figures(follower, GROUP).applied >= at.index
+        })
+        .await;
     damage_body(&mut world, follower, 1).await;
     world.start(follower).await;
     let is_repaired = || repairs(&world, follower) == [(FileKind::Blob, Repair::Done)];

@@ -48,7 +48,9 @@ async fn propose(meta: &dyn Meta, from: Timestamp) {
         Ok(Ok(Changed::Done | Changed::Number(_))) => {
             info!("generated a new session ticket secret, in use from {from}");
         }
-        Ok(Ok(Changed::Refused)) => debug!("another node has already added a session ticket secret"),
+        Ok(Ok(Changed::Refused)) => {
+            debug!("another node has already added a session ticket secret")
+        }
         Ok(Err(error)) => debug!("cannot add a session ticket secret: {error}"),
         Err(_) => debug!("timed out adding a session ticket secret"),
     }
@@ -82,6 +84,10 @@ mod tests {
         ] {
             assert_eq!(due(hours(now), Some(start)), next.map(hours), "after {now} h");
         }
-        assert_eq!(due(hours(7 * 24 - 6), Some(hours(7 * 24))), None, "the next secret is generated only once");
+        assert_eq!(
+            due(hours(7 * 24 - 6), Some(hours(7 * 24))),
+            None,
+            "the next secret is generated only once"
+        );
     }
 }

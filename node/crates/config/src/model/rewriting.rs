@@ -97,7 +97,10 @@ impl Rule {
             to: Form::parse(to).map_err(|message| (1, message))?,
         };
         if !to.is_ascii() {
-            return Err((1, format!("`{to}` contains non-ASCII characters, which not every server accepts")));
+            return Err((
+                1,
+                format!("`{to}` contains non-ASCII characters, which not every server accepts"),
+            ));
         }
         if rule.from == Form::Null && to.contains(ANY) {
             return Err((1, format!("`{to}`: <> has no local part or domain for `*` to keep")));

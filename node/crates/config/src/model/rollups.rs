@@ -191,7 +191,13 @@ mod tests {
         assert!(!config.is_shared("x.example", DEFAULT_VMTA));
         let config = Config::from_text(sections).unwrap();
         assert!(!config.may_roll_up("x.example", DEFAULT_VMTA));
-        assert!(!config.is_shared("routed.rollup", DEFAULT_VMTA), "the queue has its own smtp-hosts");
-        assert!(config.is_shared("mail.rollup", DEFAULT_VMTA), "its rollup list may have been removed");
+        assert!(
+            !config.is_shared("routed.rollup", DEFAULT_VMTA),
+            "the queue has its own smtp-hosts"
+        );
+        assert!(
+            config.is_shared("mail.rollup", DEFAULT_VMTA),
+            "its rollup list may have been removed"
+        );
     }
 }

@@ -134,7 +134,10 @@ pub(crate) fn parse_actions(text: &str) -> Result<Actions, Wrong> {
             ("backoff-to-normal-after", Some(time)) => match &mut actions.mode {
                 Some(ModeAction::Backoff(lasting)) => set_time(lasting, word, time)?,
                 Some(ModeAction::Normal) | None => {
-                    return Err(Wrong::new(word, "backoff-to-normal-after is valid only if it follows mode=backoff"));
+                    return Err(Wrong::new(
+                        word,
+                        "backoff-to-normal-after is valid only if it follows mode=backoff",
+                    ));
                 }
             },
             ("skip-mx", None) => add_course(&mut actions, word, Course::SkipMx)?,
@@ -144,7 +147,12 @@ pub(crate) fn parse_actions(text: &str) -> Result<Actions, Wrong> {
             ("disable-source-ip", None) => _ = actions.disable_source.get_or_insert_default(),
             ("reenable-after", Some(time)) => match &mut actions.disable_source {
                 Some(lasting) => set_time(lasting, word, time)?,
-                None => return Err(Wrong::new(word, "reenable-after is valid only if it follows disable-source-ip")),
+                None => {
+                    return Err(Wrong::new(
+                        word,
+                        "reenable-after is valid only if it follows disable-source-ip",
+                    ));
+                }
             },
             _ => return Err(Wrong::new(word, format!("`{word}` is not one of {ACTIONS}"))),
         }

@@ -55,7 +55,10 @@ impl KeyGroup {
         for name in text.split(':') {
             let Some(group) = Self::find(name) else {
                 let known: Vec<_> = Self::ALL.iter().map(|group| group.name()).collect();
-                return Err(format!("`{name}` is not a key exchange group; the groups are {}", known.join(", ")));
+                return Err(format!(
+                    "`{name}` is not a key exchange group; the groups are {}",
+                    known.join(", ")
+                ));
             };
             if groups.contains(&group) {
                 return Err(format!("`{name}` is listed twice"));

@@ -16,7 +16,9 @@ fn day(text: &str) -> Result<u64, String> {
     let (number, unit) = text.split_once('/').unwrap_or((text, "d"));
     let is_day = unit.eq_ignore_ascii_case("d") || unit.eq_ignore_ascii_case("day");
     let number = number.parse().ok().filter(|_| is_day);
-    number.ok_or_else(|| format!("`{text}` is not a number of messages per day: for example, write 100/d"))
+    number.ok_or_else(|| {
+        format!("`{text}` is not a number of messages per day: for example, write 100/d")
+    })
 }
 
 #[cfg(test)]

@@ -28,7 +28,8 @@ struct Entry {
 impl DomainTable {
     /// Adds a section. Sections are added in file order.
     pub(crate) fn add(&mut self, patterns: Vec<DomainPattern>, explicit: bool, settings: Settings) {
-        let index = u32::try_from(self.entries.len()).expect("a configuration has fewer than 2^32 sections");
+        let index = u32::try_from(self.entries.len())
+            .expect("a configuration has fewer than 2^32 sections");
         self.entries.push(Entry { settings, explicit });
         for pattern in patterns {
             if let DomainPattern::Literal(net) = &pattern

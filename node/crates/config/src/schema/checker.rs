@@ -155,7 +155,9 @@ impl Checker<'_> {
         if elsewhere.is_empty() {
             let near = table::nearest_name(name, scope);
             let help = match name.split_once('=') {
-                Some((key, _)) => Some(format!("separate name and value with a space: {key} VALUE")),
+                Some((key, _)) => {
+                    Some(format!("separate name and value with a space: {key} VALUE"))
+                }
                 None => near.map(|near| format!("did you mean `{near}`?")),
             };
             let shown = name.split_once('=').map_or(name, |(key, _)| key);
@@ -189,7 +191,9 @@ impl Checker<'_> {
         }
         let syntax = value::syntax(row.name, row.args);
         let message = match first_secret(row.name) {
-            Some(_) => "unexpected words; a password that contains spaces must be in quotes".to_owned(),
+            Some(_) => {
+                "unexpected words; a password that contains spaces must be in quotes".to_owned()
+            }
             None => format!("unexpected `{}`", rest.as_str()),
         };
         let error = Diagnostic::error(rest, message);

@@ -103,10 +103,10 @@ const fn home(home: Home) -> &'static str {
     match home {
         Home::Shared => "Shared in a cluster.",
         Home::NodeLocal => "Node-local: belongs in the node's own file.",
-        Home::Overridable => {
-            "Shared in a cluster; a value in the node's own file overrides it."
+        Home::Overridable => "Shared in a cluster; a value in the node's own file overrides it.",
+        Home::Anywhere => {
+            "Allowed in both the node's own file and the cluster's shared configuration."
         }
-        Home::Anywhere => "Allowed in both the node's own file and the cluster's shared configuration.",
     }
 }
 

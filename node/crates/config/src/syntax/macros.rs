@@ -26,7 +26,8 @@ impl Macros {
         for statement in statements {
             let Some((name, items)) = diagnostics.keep(definition(statement)) else { continue };
             if macros.lists.insert(name.as_str().to_owned(), items).is_some() {
-                let message = format!("macro `{}` is given twice: this list is used", name.as_str());
+                let message =
+                    format!("macro `{}` is given twice: this list is used", name.as_str());
                 diagnostics.warning(&name, message);
             }
             names.push(name);
@@ -114,7 +115,10 @@ fn definition(statement: &Statement) -> Result<(Text, Vec<Text>), Diagnostic> {
         return Err(Diagnostic::error(&statement.keyword, message));
     }
     if !name.as_str().chars().all(is_name_character) {
-        return Err(Diagnostic::error(&name, "a macro name may contain only letters, digits and _"));
+        return Err(Diagnostic::error(
+            &name,
+            "a macro name may contain only letters, digits and _",
+        ));
     }
     let lines = 1 + statement.continued.len();
     let mut items = Vec::new();

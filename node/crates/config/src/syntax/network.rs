@@ -73,7 +73,8 @@ pub(crate) fn parse_listen(text: &str) -> Result<SocketAddr, String> {
     if whole || network.prefix_len() == network.max_prefix_len() {
         return Ok(SocketAddr::new(network.addr(), port));
     }
-    Err("the only networks that can be listened on are 0/0 and ::/0: give a single address".to_owned())
+    Err("the only networks that can be listened on are 0/0 and ::/0: give a single address"
+        .to_owned())
 }
 
 /// Reads where a proxy listens: `192.0.2.1:5000`, `[::1]:5000`, `proxy.example.com:5000`.

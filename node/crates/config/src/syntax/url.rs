@@ -60,8 +60,10 @@ impl FromStr for WebUrl {
         let end = rest.find(['/', '?']).unwrap_or(rest.len());
         let (authority, path) = rest.split_at(end);
         if authority.contains('@') {
-            return Err("credentials in a URL are not supported: set `Authorization` as an extra header"
-                .to_owned());
+            return Err(
+                "credentials in a URL are not supported: set `Authorization` as an extra header"
+                    .to_owned(),
+            );
         }
         // A colon within brackets is part of the address.
         let has_port = authority.rsplit_once(':').is_some_and(|(_, port)| !port.contains(']'));

@@ -222,7 +222,8 @@ fn word(kind: Kind, token: &Token) -> Result<Value, String> {
 
 fn parse_socket(text: &str) -> Result<SocketAddr, String> {
     let found: Option<SocketAddr> = text.parse().ok().filter(|a: &SocketAddr| a.port() != 0);
-    found.ok_or_else(|| format!("`{text}` is not an IP address with a port, such as 192.0.2.1:2526"))
+    found
+        .ok_or_else(|| format!("`{text}` is not an IP address with a port, such as 192.0.2.1:2526"))
 }
 
 /// Whether `""` is a valid value of this kind.

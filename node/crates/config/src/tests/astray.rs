@@ -43,8 +43,9 @@ fn sections_for_unused_rollup_or_braced_queues_are_reported() {
     for (name, help) in
         [("yaho.rollup", Some("did you mean `yahoo.rollup`?")), ("{sparkpost}", None)]
     {
-        let told =
-            format!("4:9 warning no mail is routed to the queue `{name}`: this section has no effect");
+        let told = format!(
+            "4:9 warning no mail is routed to the queue `{name}`: this section has no effect"
+        );
         assert_eq!(said(&section(name)), [told]);
         assert_eq!(first_help(&section(name)).as_deref(), help);
     }
@@ -68,14 +69,16 @@ fn queue_filters_must_name_an_existing_virtual_mta() {
     ]);
     let help = |name| first_help(&with(&format!("*/{name}")));
     assert_eq!(help("nwes").as_deref(), Some("did you mean `news`?"));
-    assert_eq!(help("all").as_deref(), Some("this is a pool: name its member virtual MTAs instead"));
+    assert_eq!(
+        help("all").as_deref(),
+        Some("this is a pool: name its member virtual MTAs instead")
+    );
 }
 
 #[test]
 fn unknown_variables_in_commands_and_destinations_are_reported() {
-    let said = |name: &str| {
-        format!("warning `{name}` is not a message variable and is not expanded")
-    };
+    let said =
+        |name: &str| format!("warning `{name}` is not a message variable and is not expanded");
     check_said(&[
         (
             "<domain *>\n type pipe\n command /bin/a --to=$rcpt $user\n</domain>",

@@ -103,10 +103,7 @@ fn a_web_monitor_open_to_no_client_or_all_clients_is_reported() {
         ),
         // In a cluster, the access rules are in the shared configuration.
         ("cluster-listener 127.0.0.1:2526\nhttp-mgmt-port 8081", &[]),
-        (
-            "http-access 0/0 monitor",
-            &["- warning anyone who can connect may read the web monitor"],
-        ),
+        ("http-access 0/0 monitor", &["- warning anyone who can connect may read the web monitor"]),
         (
             "http-access 10/8 admin\nhttp-access 0/0 operator",
             &["- warning anyone who can connect may send commands to the web monitor"],

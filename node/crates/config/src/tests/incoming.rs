@@ -163,7 +163,10 @@ fn precached_domains_are_read_from_a_file() {
     assert_eq!(domains("# ours\nA.example\n\nb.example\n"), (both.clone(), vec![]));
     let (kept, said) = domains("a.example\nb.example\nc.example\nd.example\n");
     assert_eq!(kept, both);
-    assert_eq!(said, ["3:1 warning precached-max-domains allows 2: the remaining domains are ignored"]);
+    assert_eq!(
+        said,
+        ["3:1 warning precached-max-domains allows 2: the remaining domains are ignored"]
+    );
     let (none, said) = domains("a b\n");
     assert_eq!((none, said.len()), (None, 1), "{said:?}");
 }

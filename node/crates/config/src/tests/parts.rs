@@ -370,7 +370,11 @@ fn a_node_file_without_the_shared_part_is_marked_as_partial() {
     };
     assert_eq!(read(&api("")), Some(true));
     assert_eq!(read(&api("api-key k\n")), Some(false));
-    assert_eq!(read(&format!("{OWN}{named}")), None, "without cluster-listener there is no shared part");
+    assert_eq!(
+        read(&format!("{OWN}{named}")),
+        None,
+        "without cluster-listener there is no shared part"
+    );
     assert_eq!(read(&format!("{own}<domain *>\nmax-smtp-out 7\n</domain>\n")), Some(false));
     assert_eq!(read(OWN), Some(false));
     assert!(!both(&own, "postmaster a@b.example\n").is_part);

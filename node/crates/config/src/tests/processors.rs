@@ -203,7 +203,10 @@ fn report_patterns_are_validated() {
     let (found, wrong) = said("(?<r>\n");
     assert!(found == 0 && wrong.contains("etc/p:1:1: error: not a regular expression"), "{wrong}");
     let (found, useless) = said("from (?<dlvSourceIp>.*)\n");
-    assert!(found == 0 && useless.contains("captures no field of an accounting record"), "{useless}");
+    assert!(
+        found == 0 && useless.contains("captures no field of an accounting record"),
+        "{useless}"
+    );
 }
 
 #[test]

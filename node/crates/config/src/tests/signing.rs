@@ -115,8 +115,9 @@ fn an_identity_without_a_key_is_reported() {
                </virtual-mta>\n<domain-key-list l>\n domain-key s,listed.example,/k\n\
                </domain-key-list>\n";
     let signed = |lines: &str| format!("{key}<domain *>\n{lines}\n</domain>");
-    let unsigned =
-        |domain: &str| format!("warning mail is not signed for `{domain}`: no domain-key matches it");
+    let unsigned = |domain: &str| {
+        format!("warning mail is not signed for `{domain}`: no domain-key matches it")
+    };
     check_said(&[
         (
             "<domain *>\ndkim-identity esp.example\n</domain>",

@@ -212,11 +212,13 @@ impl<'a> Check<'a> {
                 }
             }
             ("connection-idle-timeout", Some(Value::Time(time))) if *time > MAX_IDLE => {
-                self.diagnostics.error(setting.at(0), "connection-idle-timeout must be at most 10m");
+                self.diagnostics
+                    .error(setting.at(0), "connection-idle-timeout must be at most 10m");
             }
             ("bcc-upon-delivery", _) => self.copy_to(setting),
             ("queue-to", Some(Value::Text(name))) if sends_nothing(&name.to_lowercase()) => {
-                self.diagnostics.error(setting.at(0), format!("no mail is sent from the queue `{name}`"));
+                self.diagnostics
+                    .error(setting.at(0), format!("no mail is sent from the queue `{name}`"));
             }
             ("queue-to", Some(Value::Text(name)))
                 if !self.leads_somewhere(&name.to_lowercase()) =>
@@ -234,7 +236,9 @@ impl<'a> Check<'a> {
             ("disable-acct-records", Some(Value::Records(kinds))) => {
                 if let Some(kind) = kinds.iter().find(|kind| !OF_QUEUES.contains(kind)) {
                     let kind = kind.short();
-                    let message = format!("records of type {kind} do not belong to a queue and are still written");
+                    let message = format!(
+                        "records of type {kind} do not belong to a queue and are still written"
+                    );
                     self.diagnostics.warning(setting.at(0), message);
                 }
             }
@@ -298,7 +302,9 @@ impl<'a> Check<'a> {
         if let Some(most) = idle {
             let message = format!("{MOST_COLD} has no effect in a virtual MTA without {COLD}");
             let warning = Diagnostic::warning(&most.keyword, message);
-            self.diagnostics.push(warning.with_help("use max-msg-rate N/d to limit what the virtual MTA sends"));
+            self.diagnostics.push(
+                warning.with_help("use max-msg-rate N/d to limit what the virtual MTA sends"),
+            );
         }
         let named = self.root.sections.iter().flat_map(|s| &s.settings);
         let cold = named.filter(|s| s.row.name == COLD).find(|s| s.text(0).is_some());
@@ -327,7 +333,8 @@ impl<'a> Check<'a> {
             Value::Text(text) if name.ends_with("dkim-query-method") && !finds_keys(text) => {
                 let message = format!("receivers cannot retrieve a key with `{text}` (RFC 6376)");
                 let warning = Diagnostic::warning(setting.at(0), message);
-                self.diagnostics.push(warning.with_help(format!("{DNS_TXT} is the only query method")));
+                self.diagnostics
+                    .push(warning.with_help(format!("{DNS_TXT} is the only query method")));
             }
             Value::Text(text) if text == "rsa-sha1" => {
                 let message = "receivers reject rsa-sha1 (RFC 8301): rsa-sha256 is used instead";
@@ -340,8 +347,10 @@ impl<'a> Check<'a> {
                         let message = format!("`{name}` is not a valid header name");
                         self.diagnostics.error(&at, message);
                     } else if name.starts_with('/') {
-                        let message = format!("`{name}` matches no header: regular expressions are not supported \
-                             here");
+                        let message = format!(
+                            "`{name}` matches no header: regular expressions are not supported \
+                             here"
+                        );
                         let warning = Diagnostic::warning(&at, message);
                         self.diagnostics.push(warning.with_help("list each header by name"));
                     }
@@ -401,7 +410,8 @@ impl<'a> Check<'a> {
         if let Some(pickup) = &self.config.server.pickup
             && pickup.directory == pickup.bad_directory
         {
-            let message = "pickup: the directory for invalid files must differ from the pickup directory";
+            let message =
+                "pickup: the directory for invalid files must differ from the pickup directory";
             self.diagnostics.push(Diagnostic::general(message).into_error());
         }
         let public = self.config.listeners.iter().any(|l| !l.address.ip().is_loopback());
@@ -418,7 +428,9 @@ impl<'a> Check<'a> {
         let reserved: u64 = groups.map(|group| u64::from(group.reserved_smtp_in)).sum();
         let all = self.config.server.total_max_smtp_in;
         if reserved > 0 && reserved >= u64::from(all) {
-            let message = format!("{reserved} inbound connections are reserved, and the total limit is {all}");
+            let message = format!(
+                "{reserved} inbound connections are reserved, and the total limit is {all}"
+            );
             let help = "clients without a <source-group> get none: raise total-max-smtp-in";
             self.diagnostics.push(Diagnostic::general(message).with_help(help));
         }
@@ -457,7 +469,8 @@ impl<'a> Check<'a> {
         }
         let port = web.port;
         if server.health_listener.is_some_and(|health| health.port() == port) {
-            let message = format!("health-listener uses port {port}: the web monitor is not started");
+            let message =
+                format!("health-listener uses port {port}: the web monitor is not started");
             let help = "give the monitor another port: http-mgmt-port PORT";
             self.diagnostics.push(Diagnostic::general(message).with_help(help));
         }

@@ -106,7 +106,8 @@ fn without_address(pickup: &Checked, diagnostics: &mut Diagnostics) {
     let default = pickup.settings.iter().filter(|s| s.row.name == "default-virtual-mta");
     let is_word = |name: &str| name.eq_ignore_ascii_case(BY_SOURCE_IP);
     for setting in default.filter(|setting| setting.text(0).is_some_and(is_word)) {
-        let message = "pickup files do not arrive on an IP address: the default virtual MTA sends their mail";
+        let message =
+            "pickup files do not arrive on an IP address: the default virtual MTA sends their mail";
         diagnostics.warning(setting.at(0), message);
     }
 }
@@ -125,7 +126,8 @@ fn queues(all: &[&Checked], diagnostics: &mut Diagnostics) {
         if !is_own || !is_one || known.contains(&name) || sends_nothing(&name) {
             continue;
         }
-        let message = format!("no mail is routed to the queue `{name}`: this section has no effect");
+        let message =
+            format!("no mail is routed to the queue `{name}`: this section has no effect");
         let help = did_you_mean(&name, known.iter().map(String::as_str));
         let warning = Diagnostic::warning(&section.argument, message);
         diagnostics.push(warning.with_optional_help(help));
@@ -221,7 +223,8 @@ fn source_limits(root: &Checked, config: &Config, diagnostics: &mut Diagnostics)
             let Some(Value::Network(network)) = limit.value(0) else { continue };
             let mut sources = senders.iter().flat_map(|vmta| &vmta.source_hosts);
             if !sources.any(|source| holds(network, source.address)) {
-                let message = format!("this limit has no effect: no smtp-source-host is in {network}");
+                let message =
+                    format!("this limit has no effect: no smtp-source-host is in {network}");
                 diagnostics.warning(limit.at(0), message);
             }
         }

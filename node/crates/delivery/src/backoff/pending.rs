@@ -184,13 +184,21 @@ mod tests {
         }
         assert_eq!(holds(&memory, &nothing), Some(false));
         let batch = memory.batch();
-        assert_eq!((batch.len(), batch[0].instead_of), (1, Some(0)), "only the last of a thousand changes is proposed");
+        assert_eq!(
+            (batch.len(), batch[0].instead_of),
+            (1, Some(0)),
+            "only the last of a thousand changes is proposed"
+        );
         assert!(memory.batch().is_empty() && !memory.is_waiting());
         memory.answered(&batch, false, Timestamp(0));
         let batch = memory.batch();
         assert_eq!(batch.len(), 1, "a failed batch is proposed again");
         memory.answered(&batch, true, Timestamp(0));
-        assert_eq!(holds(&memory, &nothing), Some(false), "the change applies before it appears in the cluster state");
+        assert_eq!(
+            holds(&memory, &nothing),
+            Some(false),
+            "the change applies before it appears in the cluster state"
+        );
         let known = shown(&[(7, false)]);
         memory.look(&known, Timestamp(1));
         assert!(memory.own.is_empty());

@@ -125,7 +125,9 @@ async fn tell(env: &Environment, meta: &dyn Meta, inbox: &dyn Inbox, news: &[(Su
         if !to.is_empty() && leads(meta) {
             for mail in notify::mails(&config, to, &queue, &text, Timestamp::now()) {
                 if let Err(error) = inbox.submit(mail).await {
-                    tracing::warn!("{queue}: cannot queue the notification email for \"{text}\": {error}");
+                    tracing::warn!(
+                        "{queue}: cannot queue the notification email for \"{text}\": {error}"
+                    );
                 }
             }
         }

@@ -75,7 +75,10 @@ impl Destination {
             Way::Stays => Vec::new(),
             Way::Leads(vmtas) => vmtas,
             Way::Loops => {
-                tracing::error!("{}: the reroute settings form a loop, mail stays in this queue", self.queue);
+                tracing::error!(
+                    "{}: the reroute settings form a loop, mail stays in this queue",
+                    self.queue
+                );
                 Vec::new()
             }
         }

@@ -46,9 +46,10 @@ async fn wait(
         return permit;
     }
     let level = priority.level;
-    let text =
-        format!("no connection was free for a minute: all slots are used by other queues \
-             (queue-priority {level})");
+    let text = format!(
+        "no connection was free for a minute: all slots are used by other queues \
+             (queue-priority {level})"
+    );
     env.board.event(queue, EventKind::Queue, Timestamp::now(), &text);
     acquiring.await
 }

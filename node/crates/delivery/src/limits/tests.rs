@@ -208,7 +208,10 @@ fn undelivered_bytes_are_refunded() {
     taken.iter().for_each(Volume::keep);
     drop(taken);
     let much_later = later + Duration::from_secs(4 * 3600);
-    assert!(limits.charge(bounds(), 1, much_later).is_err(), "the charge takes five hours to pay off");
+    assert!(
+        limits.charge(bounds(), 1, much_later).is_err(),
+        "the charge takes five hours to pay off"
+    );
     assert!(limits.charge(bounds(), 1, later + Duration::from_secs(6 * 3600)).is_ok());
     assert!(limits.charge(Vec::new(), 5000, now).unwrap().is_none());
 }

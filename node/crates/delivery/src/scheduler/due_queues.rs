@@ -178,7 +178,11 @@ mod tests {
         agenda.note(&queue("a"), GROUP, Timestamp(40));
         assert_eq!(agenda.taken().len(), 2, "adding work leaves the queue checked out");
         let again = agenda.take_due(Timestamp(50), 10);
-        assert_eq!(again[0].1.due, BTreeMap::from([(GROUP, Timestamp(40))]), "only the new work is returned");
+        assert_eq!(
+            again[0].1.due,
+            BTreeMap::from([(GROUP, Timestamp(40))]),
+            "only the new work is returned"
+        );
     }
 
     #[test]
@@ -204,7 +208,11 @@ mod tests {
         agenda.take_due(Timestamp(5), 10);
         agenda.note(&queue("a"), GROUP, Timestamp(7));
         agenda.put(&queue("a"), Rest::default());
-        assert_eq!(agenda.next(), Some(Timestamp(7)), "work added while the queue was checked out is kept");
+        assert_eq!(
+            agenda.next(),
+            Some(Timestamp(7)),
+            "work added while the queue was checked out is kept"
+        );
         agenda.take_due(Timestamp(7), 10);
         agenda.put(&queue("a"), Rest::default());
         assert_eq!((agenda.len(), agenda.next()), (0, None));

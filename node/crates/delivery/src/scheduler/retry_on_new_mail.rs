@@ -139,7 +139,11 @@ mod tests {
         assert_eq!(woken(wake(true, now)), 0, "the queue is not deferred");
         eager.put(&queue, first);
         assert_eq!(woken(wake(false, now)), 0, "a rescheduled recipient is not new mail");
-        assert_eq!(woken(wake(true, now + Duration::from_secs(60))), 0, "the message is not due yet");
+        assert_eq!(
+            woken(wake(true, now + Duration::from_secs(60))),
+            0,
+            "the message is not due yet"
+        );
         assert_eq!(woken(wake(true, now)), 1);
         assert_eq!(woken(wake(true, now)), 0, "a retry is already scheduled");
         // The queue was retried for another reason and failed again.

@@ -240,7 +240,10 @@ mod tests {
         assert_eq!(next(1), Some(100));
         // Work arrives during the page read, with a due time inside that page.
         assert!(held_up.woken(&wake(&queue, 150), Timestamp(200)));
-        assert!(!held_up.woken(&wake(&queue, 160), Timestamp(200)), "a search is already scheduled");
+        assert!(
+            !held_up.woken(&wake(&queue, 160), Timestamp(200)),
+            "a search is already scheduled"
+        );
         assert!(!held_up.woken(&wake(&queue, 300), Timestamp(200)), "the message is not due yet");
         advance(200);
         held_up.begin(&queue);

@@ -271,7 +271,11 @@ async fn new_mail_for_a_queue_without_a_source_address_is_deferred_or_fails_over
         site.queue.look(|state| state.rows().iter().map(|row| row.kind).collect::<Vec<_>>());
     assert_eq!(kinds.iter().filter(|kind| **kind == RecordType::Transient).count(), 3);
     assert_eq!(sink.messages()[0].helo, "four.example");
-    assert_eq!(site.queue.look(|state| state.records.len()), 1, "the new messages cause no connection attempt");
+    assert_eq!(
+        site.queue.look(|state| state.records.len()),
+        1,
+        "the new messages cause no connection attempt"
+    );
 }
 
 #[actix_rt::test]
@@ -327,7 +331,11 @@ async fn a_tunnel_failure_before_the_final_dot_retries_at_once_from_another_addr
     let messages = sink.messages();
     assert_eq!((messages.len(), messages[0].helo.as_str()), (1, "two.example"));
     assert!(messages[0].data.len() > 10_000_000, "the whole body arrived");
-    assert_eq!(site.queue.look(|state| state.count(Class::Deferred)), 0, "the interrupted transfer does not count as an attempt");
+    assert_eq!(
+        site.queue.look(|state| state.count(Class::Deferred)),
+        0,
+        "the interrupted transfer does not count as an attempt"
+    );
 }
 
 #[actix_rt::test]
@@ -364,14 +372,20 @@ async fn sessions_through_a_node_that_is_about_to_stop_end_after_their_message()
     site.cluster.leaving.send_replace(false);
     gate.add_permits(1);
     site.send().await;
-    assert_eq!((sink.connections(), connections()), (2, 1), "a new session was opened and stays open");
+    assert_eq!(
+        (sink.connections(), connections()),
+        (2, 1),
+        "a new session was opened and stays open"
+    );
     site.cluster.leaving.send_replace(true);
     let closed = async {
         while connections() > 0 {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), closed).await.expect("the idle session should close");
+    tokio::time::timeout(Duration::from_secs(10), closed)
+        .await
+        .expect("the idle session should close");
 }
 
 #[actix_rt::test]

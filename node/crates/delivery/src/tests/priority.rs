@@ -48,7 +48,11 @@ async fn a_higher_priority_preempts_a_lower_one_after_its_current_message() {
     reset.arrived.notified().await;
     assert_eq!(newsletter.messages().len(), 1, "only the current newsletter message was completed");
     site.queue.until_empty().await;
-    assert_eq!((newsletter.messages().len(), reset.messages().len()), (40, 1), "each message is delivered exactly once");
+    assert_eq!(
+        (newsletter.messages().len(), reset.messages().len()),
+        (40, 1),
+        "each message is delivered exactly once"
+    );
     assert_eq!(site.queue.look(|state| state.count(Class::Deferred)), 0);
 }
 
@@ -87,7 +91,11 @@ async fn a_message_interrupted_by_preemption_is_resent_without_a_duplicate() {
     site.queue.until_empty().await;
     assert_eq!((newsletter.arrivals(), newsletter.messages().len()), (1, 1));
     assert!(newsletter.messages()[0].data.len() > 10_000_000, "the whole body arrived");
-    assert_eq!(site.queue.look(|state| state.count(Class::Deferred)), 0, "the interrupted transfer does not count as an attempt");
+    assert_eq!(
+        site.queue.look(|state| state.count(Class::Deferred)),
+        0,
+        "the interrupted transfer does not count as an attempt"
+    );
 }
 
 #[actix_rt::test]

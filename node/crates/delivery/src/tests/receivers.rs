@@ -24,8 +24,14 @@ async fn a_server_that_sends_extra_replies_gets_each_message_once() {
             site.queue.submit(to(&["a@x.example"]));
         }
         site.queue.until_empty().await;
-        assert_eq!(sink.messages().len() - before, 30, "each message is delivered exactly once with {pipelining}");
-        site.queue.look(|state| assert_eq!(state.outcomes().len(), 30, "each message needs only one attempt"));
+        assert_eq!(
+            sink.messages().len() - before,
+            30,
+            "each message is delivered exactly once with {pipelining}"
+        );
+        site.queue.look(|state| {
+            assert_eq!(state.outcomes().len(), 30, "each message needs only one attempt")
+        });
     }
 }
 

@@ -434,7 +434,11 @@ async fn a_message_with_tls_required_no_bypasses_a_policy_that_blocks_others() {
     assert_eq!((row.kind, row.orig.as_str()), (RecordType::Delivery, "sender@client.example"));
     assert_eq!(words(&row), ("tls-required-no", "Untrusted"));
     assert_eq!(sink.messages().len(), 1);
-    assert_eq!(site.queue.look(|state| state.outcomes().len()), 1, "the other message stays queued");
+    assert_eq!(
+        site.queue.look(|state| state.outcomes().len()),
+        1,
+        "the other message stays queued"
+    );
 }
 
 #[actix_rt::test]

@@ -95,7 +95,11 @@ async fn a_stale_result_is_used_when_the_lookup_fails() {
     let home = || exchangers.home(&config, "member.test", DEFAULT_VMTA);
     assert_eq!(home().await, Err("no answer".to_owned()));
     names.say(at(&[(10, "mx.big.test")]));
-    assert_eq!(home().await, Err("no answer".to_owned()), "the failure is cached, so that other mail does not wait");
+    assert_eq!(
+        home().await,
+        Err("no answer".to_owned()),
+        "the failure is cached, so that other mail does not wait"
+    );
     assert_eq!(names.asked(), 1);
     let rollup = exchangers.rollup(&config, "member.test", DEFAULT_VMTA).await;
     assert_eq!(rollup, Ok(Some("big.rollup".to_owned())), "a queue retries its own lookup");
@@ -109,7 +113,10 @@ async fn a_stale_result_is_used_when_the_lookup_fails() {
         assert_eq!(home().await.as_deref(), Ok("big.rollup"));
     }
     assert_eq!(names.asked(), asked + 1, "the failed lookup is not repeated for each message");
-    assert!(exchangers.answer("member.test").await.is_err(), "the current result is still the failure");
+    assert!(
+        exchangers.answer("member.test").await.is_err(),
+        "the current result is still the failure"
+    );
     names.say(at(&[(10, "mx.small.test")]));
     grow_old(&exchangers);
     assert_eq!(home().await.as_deref(), Ok("member.test"));

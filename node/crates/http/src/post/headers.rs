@@ -63,8 +63,7 @@ fn parse(text: &str) -> Result<HeaderMap, (usize, String)> {
         let wrong = |why: &str| (index + 1, why.to_owned());
         let (name, value) =
             line.split_once(':').ok_or_else(|| wrong("`Name: value` is expected"))?;
-        let name: HeaderName =
-            name.trim_end().parse().map_err(|_| wrong("invalid header name"))?;
+        let name: HeaderName = name.trim_end().parse().map_err(|_| wrong("invalid header name"))?;
         if OURS.contains(&name) {
             return Err((
                 index + 1,
@@ -100,7 +99,11 @@ mod tests {
             (": c", 1, "invalid header name"),
             ("\n\nA: \u{1}", 3, "the value contains characters that are not allowed in a header"),
             ("Host: x", 1, "host is set automatically and cannot be overridden"),
-            ("content-length: 1", 1, "content-length is set automatically and cannot be overridden"),
+            (
+                "content-length: 1",
+                1,
+                "content-length is set automatically and cannot be overridden",
+            ),
         ] {
             assert_eq!(parse(text), Err((line, why.to_owned())), "{text}");
         }

@@ -75,7 +75,10 @@ mod tests {
             assert!(waits.is_none());
         }
         assert!(!turns.are_taken());
-        assert!(turns.take(neighbour, ready(())).now_or_never().is_none(), "addresses in one /64 count as one client");
+        assert!(
+            turns.take(neighbour, ready(())).now_or_never().is_none(),
+            "addresses in one /64 count as one client"
+        );
         assert!(turns.take(other, ready(())).now_or_never().is_some());
         drop(stalled);
         assert!(turns.take(one, ready(())).now_or_never().is_some());

@@ -63,7 +63,9 @@ pub(super) fn text(content: &Content, seed: &str) -> Result<Vec<u8>, Fault> {
     // Body lines are encoded before they reach the limit, but a long word in a header field cannot
     // be folded.
     if text.split(|byte| *byte == b'\n').any(|line| line.len() > MAX_LINE_BYTES + "\r".len()) {
-        return Err(Fault::invalid(format!("a header field contains a word of over {MAX_LINE_BYTES} bytes")));
+        return Err(Fault::invalid(format!(
+            "a header field contains a word of over {MAX_LINE_BYTES} bytes"
+        )));
     }
     Ok(text)
 }
@@ -101,7 +103,9 @@ fn address<'a>(what: &str, mailbox: &'a Mailbox) -> Result<Address<'a>, Fault> {
 /// Rejects control characters, to prevent header injection.
 fn one_line<'a>(what: &str, text: &'a str) -> Result<&'a str, Fault> {
     if text.chars().any(|c| c.is_control() && c != '\t') {
-        return Err(Fault::invalid(format!("{what} contains a line break or another control character")));
+        return Err(Fault::invalid(format!(
+            "{what} contains a line break or another control character"
+        )));
     }
     Ok(text)
 }

@@ -51,7 +51,11 @@ pub(super) struct Receiver {
 
 /// The message content: either a complete message or the fields from which to build one.
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default, expecting = "an object with a complete message or the fields to build one")]
+#[serde(
+    deny_unknown_fields,
+    default,
+    expecting = "an object with a complete message or the fields to build one"
+)]
 pub(super) struct Content {
     pub(super) email_rfc822: Option<String>,
     pub(super) from: Option<Mailbox>,

@@ -105,7 +105,11 @@ fn a_built_message_shows_each_recipient_only_its_own_address() {
             assert!(text.contains(part), "{part:?} is not in {text}");
         }
     }
-    assert_eq!(messages, sent("", PIECES), "the output must be deterministic for duplicate detection");
+    assert_eq!(
+        messages,
+        sent("", PIECES),
+        "the output must be deterministic for duplicate detection"
+    );
 }
 
 #[test]
@@ -167,7 +171,9 @@ fn a_source_may_let_clients_choose_a_virtual_mta() {
     let json = r#"{"recipients": [{"address": "a@x.example"}], "options": {"ip_pool": "fast"},
         "content": {"from": "a@z.example", "subject": "x", "text": "y"}}"#;
     let transmission = read("process-x-virtual-mta yes\n", json).unwrap();
-    let Posting::Each(batch) = transmission.posting else { panic!("a message without Message-ID must become a batch") };
+    let Posting::Each(batch) = transmission.posting else {
+        panic!("a message without Message-ID must become a batch")
+    };
     let terms = merge::Terms { date: String::new(), expands_undefined: false };
     let letter = batch.message(&batch.recipients[0], &terms, 0);
     assert_eq!(letter.choices.vmta.as_deref(), Some("fast"));
@@ -208,7 +214,9 @@ fn addresses_in_the_header_may_need_smtputf8() {
                 "subject": "ü", "text": "ü", "reply_to": "{reply_to}"}}}}"#
         );
         let posting = read("allow-smtputf8 yes\n", &json).unwrap().posting;
-        let Posting::Each(batch) = posting else { panic!("a message without Message-ID must become a batch") };
+        let Posting::Each(batch) = posting else {
+            panic!("a message without Message-ID must become a batch")
+        };
         assert_eq!(batch.mail.smtputf8, needed, "{reply_to}");
     }
 }

@@ -117,9 +117,9 @@ impl Terms {
             Some(path) => ReversePath::parse(path)
                 .map_err(|error| Fault::invalid(format!("return_path: {error}")))?,
             // Without a common return path, every recipient must have its own.
-            None => own()
-                .and_then(|mut all| all.pop())
-                .ok_or_else(|| Fault::missing("return_path, for the request or for each recipient,"))?,
+            None => own().and_then(|mut all| all.pop()).ok_or_else(|| {
+                Fault::missing("return_path, for the request or for each recipient,")
+            })?,
         };
         let is_ascii = |reader: &Reader| {
             let sender = reader.sender.as_ref();
@@ -296,7 +296,9 @@ fn letter(seed: &str, content: &Content) -> Result<Letter, Fault> {
         || !content.attachments.is_empty()
         || !content.inline_images.is_empty();
     if has_pieces {
-        return Err(Fault::invalid("content.email_rfc822 cannot be combined with other content fields"));
+        return Err(Fault::invalid(
+            "content.email_rfc822 cannot be combined with other content fields",
+        ));
     }
     Ok(Letter { body: lines(whole.as_bytes())?, is_made: false })
 }

@@ -127,7 +127,9 @@ fn check_removable(path: &Path, file: &Metadata) -> Result<(), Trouble> {
     if about.mode() & STICKY == 0 || me == 0 || [about.uid(), file.uid()].contains(&me) {
         return Ok(());
     }
-    Err(Trouble::PutOff("the directory's sticky bit allows only the file's owner to remove it".to_owned()))
+    Err(Trouble::PutOff(
+        "the directory's sticky bit allows only the file's owner to remove it".to_owned(),
+    ))
 }
 
 /// Removes a file whose message is stored, unless another file has replaced it in the meantime.

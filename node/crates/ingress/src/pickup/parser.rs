@@ -49,9 +49,7 @@ pub(crate) enum Fault {
     BareCr,
     #[error("the message has more than {0} bytes")]
     TooLarge(u64),
-    #[error(
-        "the SMTP commands submit no message: its end, a line with a single dot, is missing"
-    )]
+    #[error("the SMTP commands submit no message: its end, a line with a single dot, is missing")]
     NoMessage,
     #[error("more data follows the message, but a file may hold only one")]
     SecondMessage,

@@ -212,7 +212,9 @@ impl Merge<'_> {
             if let Some(reply) = failure {
                 let (id, all) = (self.first, sizes.len());
                 let stored = progress.from + progress.others.len();
-                warn!("merge {id} is incomplete: {stored} of {all} messages are known to be stored");
+                warn!(
+                    "merge {id} is incomplete: {stored} of {all} messages are known to be stored"
+                );
                 return Err(reply);
             }
             progress.from = end;

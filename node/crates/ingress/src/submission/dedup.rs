@@ -251,7 +251,10 @@ mod tests {
         assert_eq!(taken, Some(Token { id: PENDING.id, fate: Fate::Stored }));
         tokens.hear(now, stored(2));
         tokens.hear(now, print(2).told(MessageId(99), None));
-        assert!(tokens.take(now, &print(2)).is_some(), "an update for a different id removed the entry");
+        assert!(
+            tokens.take(now, &print(2)).is_some(),
+            "an update for a different id removed the entry"
+        );
         // A forgotten submission is removed, and so is one whose outcome only the other node could
         // resolve.
         for (n, fate) in [(3, None), (4, Some(Fate::Pending)), (5, Some(Fate::Unknown))] {
@@ -287,7 +290,11 @@ mod tests {
         tokens.leave(now, print(1), PENDING);
         assert_eq!(tokens.take(now, &print(1)), Some(PENDING));
         tokens.settle(&print(1), MessageId(9), None);
-        assert_eq!(tokens.take(now, &print(1)), Some(PENDING), "a different id must not resolve the entry");
+        assert_eq!(
+            tokens.take(now, &print(1)),
+            Some(PENDING),
+            "a different id must not resolve the entry"
+        );
         tokens.settle(&print(1), PENDING.id, Some(Fate::Stored));
         assert_eq!(tokens.take(now, &print(1)).map(|t| t.fate), Some(Fate::Stored));
 

@@ -178,7 +178,10 @@ fn a_scheduled_message_waits_in_a_pseudo_queue_until_its_start() {
     merged.choices.schedule = Some(schedule.to_owned());
     assert!(case.compose(merged).unwrap().envelope.schedule.is_some());
     let wrong = case.incoming(&["c@d.example"], "X-Schedule: tomorrow\r\n\r\n");
-    assert!(case.compose(wrong).is_err(), "ignoring a malformed schedule would send the message immediately");
+    assert!(
+        case.compose(wrong).is_err(),
+        "ignoring a malformed schedule would send the message immediately"
+    );
     let ignored = self::case("").accept(&["c@d.example"], "X-Schedule: tomorrow\r\n\r\n");
     assert_eq!(ignored.envelope.schedule, None);
 }
@@ -309,7 +312,11 @@ fn a_pattern_list_also_matches_the_envelope() {
     let by_recipient = case.incoming(&["c@d.example", "e@d.example"], text);
     assert_eq!(chosen(by_recipient), ("two two".to_owned(), None));
     let forwarded = case.incoming(&["e@here.example"], text);
-    assert_eq!(chosen(forwarded), ("two".to_owned(), None), "patterns must match the recipient before alias expansion");
+    assert_eq!(
+        chosen(forwarded),
+        ("two".to_owned(), None),
+        "patterns must match the recipient before alias expansion"
+    );
     let mut by_sender = case.incoming(&["e@d.example", "c@d.example"], text);
     by_sender.mail = mail("MAIL FROM:<bulk@b.example>");
     assert_eq!(chosen(by_sender), ("one two".to_owned(), Some("both".to_owned())));

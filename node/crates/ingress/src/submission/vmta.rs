@@ -188,6 +188,10 @@ mod tests {
     fn members_without_a_usable_address_are_skipped_and_the_rest_share_evenly() {
         assert_eq!(drawn(&[1, 2, 3, 4]), counts(&[("a", 100), ("b", 100), ("c", 100)]));
         assert_eq!(drawn(&[2, 4]), counts(&[("a", 150), ("c", 150)]));
-        assert_eq!(drawn(&[]), counts(&[("a", 100), ("b", 100), ("c", 100)]), "with no usable member, all members get mail");
+        assert_eq!(
+            drawn(&[]),
+            counts(&[("a", 100), ("b", 100), ("c", 100)]),
+            "with no usable member, all members get mail"
+        );
     }
 }

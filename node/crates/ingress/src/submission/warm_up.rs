@@ -132,8 +132,10 @@ impl Purse {
                 }
             }
             Err(reason) => {
-                debug!("cannot get warm-up quota for {name}, using the warm virtual MTA for now: \
-                     {reason}");
+                debug!(
+                    "cannot get warm-up quota for {name}, using the warm virtual MTA for now: \
+                     {reason}"
+                );
                 self.silent_until = Some(now + SILENT_FOR);
             }
         }

@@ -37,7 +37,12 @@ pub fn faults(key: &Key, published: &[String], signs_reports: bool) -> Vec<Strin
     let record = match published {
         [] => return vec!["there is no such record".to_owned()],
         [record] => record,
-        more => return vec![format!("there are {} records, and receivers may use any of them", more.len())],
+        more => {
+            return vec![format!(
+                "there are {} records, and receivers may use any of them",
+                more.len()
+            )];
+        }
     };
     let tags = tags(record);
     let tag = |name: &'static str| {
@@ -59,7 +64,10 @@ pub fn faults(key: &Key, published: &[String], signs_reports: bool) -> Vec<Strin
     let same =
         |found: Vec<u8>| public.ends_with(&found) && found.len() + FRAME_BYTES > public.len();
     let is_ours = value.and_then(|text| STANDARD.decode(text).ok()).is_some_and(same);
-    check(tag("v").is_none_or(|version| version == "DKIM1"), "the record does not begin with v=DKIM1");
+    check(
+        tag("v").is_none_or(|version| version == "DKIM1"),
+        "the record does not begin with v=DKIM1",
+    );
     check(value != Some(""), "the key is revoked: p is empty");
     check(value == Some("") || is_ours, "the published key does not match the private key");
     check(tag("k").unwrap_or("rsa") == kind(key), "the k= tag names a different key type");

@@ -321,9 +321,18 @@ fn problems_in_key_records_are_detected() {
     for (records, expected) in [
         (vec![good.clone()], &[][..]),
         (vec![], &["there is no such record"]),
-        (vec![good.clone(), good.clone()], &["there are 2 records, and receivers may use any of them"]),
+        (
+            vec![good.clone(), good.clone()],
+            &["there are 2 records, and receivers may use any of them"],
+        ),
         (vec!["v=DKIM1; k=ed25519; p=".to_owned()], &["the key is revoked: p is empty"]),
-        (vec![record(&rsa_key())], &["the published key does not match the private key", "the k= tag names a different key type"]),
+        (
+            vec![record(&rsa_key())],
+            &[
+                "the published key does not match the private key",
+                "the k= tag names a different key type",
+            ],
+        ),
         (
             vec![good.replace("DKIM1;", "DKIM2; h=sha1; s=tlsrpt; t=s:y;")],
             &[

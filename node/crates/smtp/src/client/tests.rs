@@ -726,7 +726,10 @@ fn behind_a_pix_firewall_the_end_of_data_is_sent_separately() {
         talk.client.finish(talk.now);
         if !then.is_empty() {
             let next = transaction(&["c@x.example"], "hello\r\n");
-            assert!(!talk.client.follow(talk.now, next), "pipelined commands would overtake the end of data");
+            assert!(
+                !talk.client.follow(talk.now, next),
+                "pipelined commands would overtake the end of data"
+            );
         }
         talk.sends(first);
         talk.client.transmitted(talk.now);

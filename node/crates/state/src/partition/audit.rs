@@ -302,7 +302,9 @@ impl Work<'_> {
 
     fn key_of_recipient(&self, row: &Row) -> Result<(Locator, u16)> {
         let key = keys::read_recipient(self.source.group, &row.key);
-        key.ok_or_else(|| Stop::Machine(MachineError::Inconsistent("malformed recipient key".into())))
+        key.ok_or_else(|| {
+            Stop::Machine(MachineError::Inconsistent("malformed recipient key".into()))
+        })
     }
 
     fn due(&mut self, expected: Sum, digest: &mut Sha256) -> Result<()> {
@@ -342,7 +344,9 @@ impl Work<'_> {
             };
             if of.as_ref() != Some(&row.key) {
                 let Due { locator, recipient, .. } = due;
-                work.finding(format!("the due index has a stray entry for recipient {recipient} of {locator}"));
+                work.finding(format!(
+                    "the due index has a stray entry for recipient {recipient} of {locator}"
+                ));
             }
             Ok(())
         })

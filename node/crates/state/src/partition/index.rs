@@ -394,7 +394,9 @@ fn close<K: std::hash::Hash + Eq + std::fmt::Debug>(
 ) -> Result<(), MachineError> {
     let counted = |figures: &QueueFigures| figures.recipients > 0 && figures.bytes >= bytes;
     let Some(figures) = all.get_mut(&key).filter(|figures| counted(figures)) else {
-        return Err(MachineError::Inconsistent(format!("the statistics of {key:?} would become negative")));
+        return Err(MachineError::Inconsistent(format!(
+            "the statistics of {key:?} would become negative"
+        )));
     };
     figures.recipients -= 1;
     figures.bytes -= bytes;

@@ -103,7 +103,9 @@ impl<'a> State<'a> {
     /// The creation times of the oldest deduplication keys, among those older than `before`.
     pub(crate) fn token_times(&self, before: Timestamp, limit: usize) -> Result<Vec<Timestamp>> {
         let (from, to) = keys::tokens_before(before.0);
-        let time = |row: &Row| keys::read_token_time(&row.key).ok_or_else(|| broken("a deduplication record"));
+        let time = |row: &Row| {
+            keys::read_token_time(&row.key).ok_or_else(|| broken("a deduplication record"))
+        };
         self.view.scan(Table::Token, &from, &to, limit)?.iter().map(time).collect()
     }
 

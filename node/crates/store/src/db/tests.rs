@@ -258,7 +258,11 @@ async fn a_body_stays_until_its_record_is_gone_from_the_disk() {
     // Simulate a sweep requested by an earlier purge.
     store.applier.sweep();
     settle(&store).await;
-    assert_eq!(bodies(&store).await, [(1, 0)], "after a crash the record would still need its body");
+    assert_eq!(
+        bodies(&store).await,
+        [(1, 0)],
+        "after a crash the record would still need its body"
+    );
     go.send(()).unwrap();
     purging.await.unwrap();
     store.applier.sweep();
@@ -315,7 +319,11 @@ async fn cached_changes_are_visible_and_are_written_before_the_log_is_purged() {
         store.append(more.to_vec()).await;
         store.apply(&more).await;
         let source = store.applier.snapshot(&store.reader).await.unwrap();
-        assert_eq!(source.applied.log_id.map(|id| id.index), Some(5), "a snapshot includes cached changes");
+        assert_eq!(
+            source.applied.log_id.map(|id| id.index),
+            Some(5),
+            "a snapshot includes cached changes"
+        );
         store.apply(&[entry(1, 6, "4.0", &[])]).await;
     }
     let store = open();

@@ -204,6 +204,10 @@ mod tests {
         assert_eq!(leaders.of(group, after(5100)), Some(NodeId(3)));
         assert_eq!(leaders.of(group, after(5200)), None, "not confirmed");
         leaders.take(group, NodeId(1), 2, after(5300));
-        assert_eq!(leaders.of(group, after(5300)), Some(NodeId(1)), "an earlier term is accepted after the record has expired");
+        assert_eq!(
+            leaders.of(group, after(5300)),
+            Some(NodeId(1)),
+            "an earlier term is accepted after the record has expired"
+        );
     }
 }

@@ -53,8 +53,10 @@ pub(crate) fn watch_pressure(
                 let Space { free_bytes, .. } = space(&dir)?;
                 let enough = measured.measured(free_bytes, database.unwritten_bytes());
                 if let Err(error) = database.look_at_garbage(free_bytes) {
-                    tracing::warn!("cannot check for garbage in the store, finished messages may keep using \
-                         disk space: {error}");
+                    tracing::warn!(
+                        "cannot check for garbage in the store, finished messages may keep using \
+                         disk space: {error}"
+                    );
                 }
                 Ok::<_, StoreError>((free_bytes, enough, database.stalled()))
             };
@@ -192,8 +194,10 @@ pub(crate) fn drop_finished(reader: Reader) -> JoinHandle<()> {
                 Ok(()) => {}
                 Err(StoreError::Closed) => return,
                 Err(error) => {
-                    tracing::warn!("cannot compact the store, finished messages may keep using disk space: \
-                         {error}");
+                    tracing::warn!(
+                        "cannot compact the store, finished messages may keep using disk space: \
+                         {error}"
+                    );
                 }
             }
         }

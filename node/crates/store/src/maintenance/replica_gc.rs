@@ -65,7 +65,9 @@ impl Queue {
     async fn leave(&self, group: GroupId) {
         let Some(here) = self.groups.get(&group) else { return };
         match here.leave(self.is_released(group)).await {
-            Ok(true) => tracing::info!("{group} has moved to other nodes; its local data was deleted"),
+            Ok(true) => {
+                tracing::info!("{group} has moved to other nodes; its local data was deleted")
+            }
             Ok(false) => {}
             Err(reason) => self.fatal.report(&reason),
         }

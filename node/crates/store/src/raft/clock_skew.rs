@@ -41,7 +41,9 @@ impl Clocks {
         let is_wrong = most.since(own).max(own.since(most)) > APART;
         if self.is_wrong.swap(is_wrong, Ordering::Relaxed) != is_wrong {
             if is_wrong {
-                tracing::warn!("the clock of this node is wrong: the time on most other nodes is {most}");
+                tracing::warn!(
+                    "the clock of this node is wrong: the time on most other nodes is {most}"
+                );
             } else {
                 tracing::info!("the clock of this node is right again");
             }

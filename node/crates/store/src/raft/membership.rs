@@ -213,7 +213,9 @@ impl Group {
             return Ok(Moved::Step(text));
         }
         if leaves {
-            return Ok(Moved::Waiting("none of the remaining nodes can take over as leader yet".to_owned()));
+            return Ok(Moved::Waiting(
+                "none of the remaining nodes can take over as leader yet".to_owned(),
+            ));
         }
         let extra: BTreeSet<u64> = all(&now).difference(&every).copied().collect();
         if !extra.is_empty() {

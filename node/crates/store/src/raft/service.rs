@@ -171,7 +171,9 @@ impl RaftService {
     pub(crate) async fn vote(&self, request: peer::VoteRequest) -> Result<peer::VoteReply, Status> {
         let group = self.group(request.group)?;
         if request.last.map(LogId::from) < group.parts.log.left() {
-            return Err(Status::failed_precondition("the candidate's log lacks an entry that this node has acknowledged"));
+            return Err(Status::failed_precondition(
+                "the candidate's log lacks an entry that this node has acknowledged",
+            ));
         }
         if !request.leadership_transfer && group.may_owe_lease() {
             return Err(Status::unavailable("the lease of the last leader may not have ended"));

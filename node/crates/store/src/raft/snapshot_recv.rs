@@ -60,12 +60,15 @@ async fn pass_on(
     let mut count = 0;
     loop {
         let frame = frames.next().await.ok_or_else(cut)??;
-        let frame = frame.frame.ok_or_else(|| Status::invalid_argument("the snapshot has an empty frame"))?;
+        let frame = frame
+            .frame
+            .ok_or_else(|| Status::invalid_argument("the snapshot has an empty frame"))?;
         if let Frame::End(end) = frame {
             return if end.frames == count { Ok(()) } else { Err(cut()) };
         }
         let chunk = wire::read_frame(frame).map_err(|e| Status::data_loss(e.to_string()))?;
-        let chunk = chunk.ok_or_else(|| Status::invalid_argument("the snapshot has a second header"))?;
+        let chunk =
+            chunk.ok_or_else(|| Status::invalid_argument("the snapshot has a second header"))?;
         count += 1;
         tx.send(chunk).await.map_err(|_| cut())?;
     }

@@ -128,9 +128,8 @@ mod tests {
         assert_eq!(said.len(), 2, "{said:?}");
         let begins = format!("config:8:26: error: {gone}: No such file");
         assert!(said[0].starts_with(&begins), "{}", said[0]);
-        let short = format!(
-            "config:1:25: warning: {a}: the RSA key has 1024 bits (likewise 1 other key)"
-        );
+        let short =
+            format!("config:1:25: warning: {a}: the RSA key has 1024 bits (likewise 1 other key)");
         assert!(said[1].starts_with(&short), "{}", said[1]);
     }
 }

@@ -231,7 +231,9 @@ fn certify(
     let chain = summary::in_order(chain);
     let mut warnings = Vec::new();
     if chain != before {
-        warnings.push("the certificates are not in order; they are sent in the correct order".to_owned());
+        warnings.push(
+            "the certificates are not in order; they are sent in the correct order".to_owned(),
+        );
     }
     Ok(Loaded { certified: Arc::new(CertifiedKey::new(chain, key)), warnings })
 }

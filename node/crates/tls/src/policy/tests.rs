@@ -315,7 +315,10 @@ fn rows() -> Vec<(&'static str, Situation)> {
         ("`use-starttls no`", level(Level::None)),
         ("opportunistic", usual),
         ("opportunistic, host known to have broken TLS", Situation { broken: true, ..usual }),
-        ("opportunistic, with credentials to protect", Situation { guards_credentials: true, ..usual }),
+        (
+            "opportunistic, with credentials to protect",
+            Situation { guards_credentials: true, ..usual },
+        ),
         (
             "opportunistic, `tls-fallback after-delay`, first attempt",
             Situation { fallback: TlsFallback::AfterDelay, ..usual },

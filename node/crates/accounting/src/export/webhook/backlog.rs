@@ -152,6 +152,10 @@ mod tests {
         assert_eq!(backlog.refuse("a", now, LONGEST), seconds(10));
         backlog.replace(names(&["c"]));
         backlog.replace(names(&["a", "c"]));
-        assert_eq!(backlog.next(now), Some("a"), "a batch that left the list has lost its retry state");
+        assert_eq!(
+            backlog.next(now),
+            Some("a"),
+            "a batch that left the list has lost its retry state"
+        );
     }
 }

@@ -51,7 +51,11 @@ impl Poster {
             let answer = match self.read(staged, &name).await {
                 Ok(Some(body)) if self.awaits_repair(staged, &name, &body) => {
                     let pause = backlog.refuse(&name, monotonic(), self.longest_pause);
-                    self.failed(&format!("{name} is damaged"), "the batch is waiting for repair", pause);
+                    self.failed(
+                        &format!("{name} is damaged"),
+                        "the batch is waiting for repair",
+                        pause,
+                    );
                     continue;
                 }
                 Ok(Some(body)) if !body.is_empty() => self.post(&name, body).await,

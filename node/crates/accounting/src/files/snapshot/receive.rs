@@ -41,8 +41,9 @@ impl<D: Disk> Received<D> {
     /// Handles the complete checkpoint. It is stored before any file, so that startup after a crash
     /// knows which files to remove.
     fn expect_files(&mut self, bytes: &[u8]) -> Result<(), MachineError> {
-        let ledger = wire::Ledger::decode(bytes)
-            .map_err(|e| wrong(format!("cannot decode the accounting checkpoint of a snapshot: {e}")))?;
+        let ledger = wire::Ledger::decode(bytes).map_err(|e| {
+            wrong(format!("cannot decode the accounting checkpoint of a snapshot: {e}"))
+        })?;
         for one in &ledger.series {
             let naming = Naming::new(&self.place.base, &one.path);
             let finished = one.finished.iter().chain(&one.closed).map(|file| &file.name);
@@ -69,7 +70,10 @@ impl<D: Disk> Received<D> {
         };
         let end = part.offset + part.bytes.len() as u64;
         if part.offset != *written || end > item.length_bytes {
-            return Err(wrong(format!("unexpected byte range {} to {end} of {:?}", part.offset, part.name)));
+            return Err(wrong(format!(
+                "unexpected byte range {} to {end} of {:?}",
+                part.offset, part.name
+            )));
         }
         if part.offset == 0 {
             self.disk.create(&item.staged, &part.bytes, item.mode).map_err(io_error)?;
@@ -87,7 +91,9 @@ impl<D: Disk> ReceivedFiles for Received<D> {
             Arriving::Ledger(bytes) if part.name == LEDGER => {
                 let room = bytes.len() + part.bytes.len() <= LEDGER_BYTES_MAX;
                 if part.offset != bytes.len() as u64 || !room {
-                    return Err(wrong("the accounting checkpoint arrived out of order or is too large".to_owned()));
+                    return Err(wrong(
+                        "the accounting checkpoint arrived out of order or is too large".to_owned(),
+                    ));
                 }
                 bytes.extend_from_slice(&part.bytes);
                 Ok(())

@@ -255,7 +255,10 @@ fn snapshot_contains_all_batches_except_those_posted_meanwhile() {
         files
     };
     let (early, late) = (batch(2), batch(5));
-    assert!(batches(&receiver).contains_key(&early), "the receiver still has the batch that was posted while it was away");
+    assert!(
+        batches(&receiver).contains_key(&early),
+        "the receiver still has the batch that was posted while it was away"
+    );
     assert!(batches(&sender).len() > 8 && !batches(&sender).contains_key(&early));
 
     let mut held = sender.machine.files().hold().unwrap();
@@ -355,7 +358,9 @@ fn inconsistent_snapshot_chunks_are_rejected() {
     check("a chunk is missing", &|parts| drop(parts.remove(parts.len() / 2)));
     check("the end is missing", &|parts| drop(parts.pop()));
     check("the checkpoint is missing", &|parts| parts.retain(|part| part.name != LEDGER));
-    check("a file that the checkpoint does not list", &|parts| parts.last_mut().unwrap().name = "9/x".into());
+    check("a file that the checkpoint does not list", &|parts| {
+        parts.last_mut().unwrap().name = "9/x".into()
+    });
     check("a file name with path traversal", &|parts| {
         let mut bytes = Vec::new();
         for part in parts.iter().filter(|part| part.name == LEDGER) {

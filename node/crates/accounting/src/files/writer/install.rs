@@ -32,15 +32,17 @@ impl<D: Disk> Archive<D> {
         // Sync now, because entries from before the snapshot will not be replayed.
         self.settle()?;
         let place = self.place.clone();
-        let received =
-            self.insist("read a received accounting checkpoint", |disk| snapshot::load(disk, &place))?;
+        let received = self
+            .insist("read a received accounting checkpoint", |disk| snapshot::load(disk, &place))?;
         let Some(received) = received else { return Ok(()) };
         let same_log = self.ledger.founding == received.founding;
         if !same_log || self.ledger.applied < received.applied {
             self.repair()?;
             self.replace(received, same_log)?;
         }
-        self.insist("remove the temporary files of a snapshot", |disk| snapshot::discard(disk, &place))?;
+        self.insist("remove the temporary files of a snapshot", |disk| {
+            snapshot::discard(disk, &place)
+        })?;
         info!("installed the accounting files of a snapshot");
         Ok(())
     }
@@ -83,7 +85,11 @@ fn make_room(disk: &mut impl Disk, item: &Item) -> io::Result<()> {
         return Ok(());
     }
     let other = set_aside(disk, &item.path)?;
-    warn!("{} does not belong to this cluster and has been renamed to {}", item.path.display(), other.display());
+    warn!(
+        "{} does not belong to this cluster and has been renamed to {}",
+        item.path.display(),
+        other.display()
+    );
     Ok(())
 }
 

@@ -78,8 +78,13 @@ impl<D: Disk> Archive<D> {
                     series.begun.push(name);
                     gone.push(path);
                 } else {
-                    let other = self.insist("rename a webhook batch", |disk| set_aside(disk, &path))?;
-                    warn!("{} was already posted and has been renamed to {}", path.display(), other.display());
+                    let other =
+                        self.insist("rename a webhook batch", |disk| set_aside(disk, &path))?;
+                    warn!(
+                        "{} was already posted and has been renamed to {}",
+                        path.display(),
+                        other.display()
+                    );
                 }
             }
         }

@@ -71,8 +71,10 @@ fn repair(
 fn abandon(disk: &mut impl Disk, directory: &Path, name: &str) -> io::Result<()> {
     match disk.rename(&directory.join(name), &directory.join(format!("{name}.partial"))) {
         Ok(()) => {
-            error!("accounting file {name} is complete only on other nodes, renamed it to \
-                 {name}.partial");
+            error!(
+                "accounting file {name} is complete only on other nodes, renamed it to \
+                 {name}.partial"
+            );
             Ok(())
         }
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),

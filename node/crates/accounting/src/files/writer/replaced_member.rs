@@ -39,7 +39,8 @@ impl<D: Disk> Archive<D> {
         header_bytes: usize,
         start: &[u8],
     ) -> Result<bool, MachineError> {
-        let there = self.insist("check for an existing accounting file", |disk| disk.length(path))?;
+        let there =
+            self.insist("check for an existing accounting file", |disk| disk.length(path))?;
         let Some(length) = there else { return Ok(false) };
         let directory = path.parent().unwrap_or(path).to_owned();
         // A file that has only a header, or that cannot be read, cannot be identified as ours.

@@ -48,7 +48,10 @@ impl<D: Disk> Archive<D> {
         integrity.check_ledger(&mut self.disk);
         self.insist("write the accounting checkpoint", |disk| {
             let mut slots = integrity.slots.lock();
-            slots.as_mut().expect("the file writer is opened before it is used").store(disk, &ledger)
+            slots
+                .as_mut()
+                .expect("the file writer is opened before it is used")
+                .store(disk, &ledger)
         })?;
         self.ledger = ledger;
         self.settled = true;

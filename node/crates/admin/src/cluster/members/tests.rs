@@ -67,7 +67,9 @@ fn problems_produce_warnings() {
     assert_eq!((reply.can_lose_any, reply.can_lose), (0, vec![]));
     assert!(!reply.members[0].reachable && reply.members[1].reachable);
     assert_eq!(reply.members[0].unreachable, "connection refused");
-    for expected in ["no leader yet for meta p0", "replicas are moving to n2 n3: p0", "n3 does not run"] {
+    for expected in
+        ["no leader yet for meta p0", "replicas are moving to n2 n3: p0", "n3 does not run"]
+    {
         assert!(reply.warnings.iter().any(|w| w.starts_with(expected)), "{:?}", reply.warnings);
     }
     views.remove(&NodeId(3));

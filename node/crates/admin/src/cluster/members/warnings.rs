@@ -95,7 +95,8 @@ fn members(cluster: &Cluster) -> Vec<String> {
             warnings.push(format!("{node} does not run with version {active}: {why}"));
         }
         if member.standing == Standing::Removing {
-            warnings.push(format!("{node} is being removed: its replicas are moving to other nodes"));
+            warnings
+                .push(format!("{node} is being removed: its replicas are moving to other nodes"));
         }
     }
     warnings

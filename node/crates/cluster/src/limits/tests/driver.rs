@@ -53,12 +53,16 @@ async fn nodes_divide_a_limit_and_stay_within_it_when_one_dies() {
     world.until("every node has its safe share", || sum(shares(&world, &[1, 1, 1])) == 20).await;
     assert_eq!(state(&world, first).0, State::SafeShare);
     // One node wants the whole limit and the others want nothing.
-    world.until("one node has almost the whole limit", || within(&world, &[30, 0, 0])[0] >= 18).await;
+    world
+        .until("one node has almost the whole limit", || within(&world, &[30, 0, 0])[0] >= 18)
+        .await;
     let (state, coordinator) = state(&world, first);
     assert_eq!(state, State::Granted);
     // Then all nodes want the whole limit.
     world
-        .until("all nodes have equal shares", || within(&world, &[30, 30, 30]).iter().all(|n| *n >= 6))
+        .until("all nodes have equal shares", || {
+            within(&world, &[30, 30, 30]).iter().all(|n| *n >= 6)
+        })
         .await;
 
     // The coordinator fails.
@@ -75,7 +79,9 @@ async fn nodes_divide_a_limit_and_stay_within_it_when_one_dies() {
     world.start(victim).await;
     world.settled().await;
     world
-        .until("all nodes have equal shares again", || within(&world, &[30, 30, 30]).iter().all(|n| *n >= 6))
+        .until("all nodes have equal shares again", || {
+            within(&world, &[30, 30, 30]).iter().all(|n| *n >= 6)
+        })
         .await;
 }
 
@@ -84,7 +90,9 @@ async fn safe_share_of_a_new_limit_is_available_immediately() {
     let world = World::of(3, 1).await;
     let first = NodeId(1);
     // The other nodes report no demand.
-    world.until("one node has almost the whole limit", || shares(&world, &[30, 0, 0])[0] >= 18).await;
+    world
+        .until("one node has almost the whole limit", || shares(&world, &[30, 0, 0])[0] >= 18)
+        .await;
     // A second limit, which no coordinator knows yet, can be used without any delay.
     let other = Bound::places(Key::from_text("max-smtp-out y.example/v"), LIMIT);
     let usage = Usage { used: 0, wanted: 1, wanted_until: None, busy_until: None };

@@ -748,7 +748,10 @@ fn successor_of_a_node_that_used_the_whole_limit_starts_immediately() {
             assert!(!world.nodes[other].lines[0].open.is_empty(), "seed {seed}: {other}");
         }
         assert_eq!(world.events[1].back(), Some(&world.now_ms), "seed {seed}: nothing is sent");
-        assert_eq!(world.used[2], 1, "seed {seed}: one of five connections is reserved for failover");
+        assert_eq!(
+            world.used[2], 1,
+            "seed {seed}: one of five connections is reserved for failover"
+        );
         // By then the dead node's lease has expired, but its safe share stays reserved for another
         // minute.
         world.run(9, 0);

@@ -209,7 +209,9 @@ fn parse_copy(text: &str) -> Result<SecondCopy, Fault> {
     let (_, body) = verified.ok_or_else(|| fault(COPY, MISMATCH))?;
     let object: Value = serde_json::from_str(body).unwrap_or_default();
     let file = |name: &str| {
-        object[name].as_str().ok_or_else(|| fault(COPY, format!("the copy does not contain {name}")))
+        object[name]
+            .as_str()
+            .ok_or_else(|| fault(COPY, format!("the copy does not contain {name}")))
     };
     let kept = Kept {
         card: parse(file(IDENTITY)?).map_err(|what| fault(COPY, what))?,
@@ -224,7 +226,9 @@ fn parse_copy(text: &str) -> Result<SecondCopy, Fault> {
 fn content(directory: &Path, name: &'static str) -> Result<Content, FilesError> {
     let path = directory.join(name);
     match fs::read(&path) {
-        Ok(bytes) => Ok(String::from_utf8(bytes).map_err(|_| fault(name, "the file is not valid UTF-8"))),
+        Ok(bytes) => {
+            Ok(String::from_utf8(bytes).map_err(|_| fault(name, "the file is not valid UTF-8")))
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Err(fault(name, MISSING))),
         Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => {
             Ok(Err(fault(name, error.to_string())))

@@ -109,8 +109,10 @@ impl Counter {
                 // number.
                 Ok(Ok(Changed::Number(last))) => telling.sequence = last + 1,
                 Ok(Ok(Changed::Refused) | Err(_)) | Err(_) => {
-                    debug!("cannot flush the counts for TLS reports, will retry: the meta group \
-                         does not respond");
+                    debug!(
+                        "cannot flush the counts for TLS reports, will retry: the meta group \
+                         does not respond"
+                    );
                     return;
                 }
             }

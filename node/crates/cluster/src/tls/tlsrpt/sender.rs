@@ -140,7 +140,9 @@ impl Maker {
             Ok(records) => places(records.iter().map(String::as_str)),
             Err(DnsError::NoSuchDomain | DnsError::NoRecords) => Vec::new(),
             Err(DnsError::Temporary(_)) if late => Vec::new(),
-            Err(DnsError::Temporary(why)) => return debug!("TLS report of {domain} is deferred: {why}"),
+            Err(DnsError::Temporary(why)) => {
+                return debug!("TLS report of {domain} is deferred: {why}");
+            }
         };
         let Some(row) = self.claim((day, domain), now).await else { return };
         if wanted.is_empty() {

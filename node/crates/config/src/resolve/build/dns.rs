@@ -19,7 +19,8 @@ pub(super) fn precached(root: &Checked, diagnostics: &mut Diagnostics) -> Precac
             continue;
         }
         if domains.len() == most {
-            let message = format!("precached-max-domains allows {most}: the remaining domains are ignored");
+            let message =
+                format!("precached-max-domains allows {most}: the remaining domains are ignored");
             diagnostics.warning(line, message);
             break;
         }

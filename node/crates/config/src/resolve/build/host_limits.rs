@@ -18,7 +18,8 @@ pub(super) fn host_limits(
         let Some(limit) = setting.value(1).map(count) else { continue };
         for pattern in diagnostics.keep(macros.patterns(setting.at(0))).unwrap_or_default() {
             if matches!(pattern, DomainPattern::Literal(_)) {
-                let message = "an MX host name cannot be an address literal: this line has no effect";
+                let message =
+                    "an MX host name cannot be an address literal: this line has no effect";
                 let warning = Diagnostic::warning(setting.at(0), message);
                 diagnostics.push(warning.with_help("use ip-connection-limit for IP addresses"));
             }

@@ -149,7 +149,8 @@ fn faults_of(own: &Settings, global: &Settings) -> Vec<Diagnostic> {
 fn proxies(listener: &SmtpListener, at: &Text, diagnostics: &mut Diagnostics) {
     let Some(TrustedProxies(networks)) = &listener.proxies else { return };
     if networks.is_empty() {
-        let error = Diagnostic::error(at, "proxy-protocol has no trusted source: no client could connect");
+        let error =
+            Diagnostic::error(at, "proxy-protocol has no trusted source: no client could connect");
         diagnostics.push(error.with_help("add proxy-trusted-source NETWORK"));
     }
     if networks.iter().any(|network| network.prefix_len() == 0) {

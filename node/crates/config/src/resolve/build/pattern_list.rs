@@ -20,7 +20,8 @@ pub(crate) enum Order {
     Priority(Text),
 }
 
-const NO_PRIORITY: &str = "mail in a queue is sent as it becomes due; use queue-priority to order queues";
+const NO_PRIORITY: &str =
+    "mail in a queue is sent as it becomes due; use queue-priority to order queues";
 const ORDERS: &str = "virtual-mta=NAME, call-to:PATTERN-LIST, recipient-priority=N";
 
 /// Parses the actions that a pattern list line applies to matching messages.
@@ -68,7 +69,8 @@ pub(super) fn pattern_lists(root: &Checked, diagnostics: &mut Diagnostics) -> Pa
         reader.section(section, reader.names[&section.name]);
     }
     if let Some(call) = circle(&reader.calls) {
-        let message = format!("<pattern-list {}> calls itself, directly or indirectly", call.as_str());
+        let message =
+            format!("<pattern-list {}> calls itself, directly or indirectly", call.as_str());
         reader.diagnostics.error(call, message);
     }
     PatternLists::new(&reader.lists, reader.names)

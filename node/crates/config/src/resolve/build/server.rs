@@ -30,7 +30,8 @@ pub(super) fn server(
     }
     let spools = merged(root, Scope::Spool);
     for (section, _) in spools.iter().skip(1) {
-        let message = "this spool is not used: there is only one store, in the first spool directory";
+        let message =
+            "this spool is not used: there is only one store, in the first spool directory";
         diagnostics.push(Diagnostic::warning(&section.argument, message));
     }
     if let (Some((section, _)), Some(line)) = (spools.first(), top.last("spool"))

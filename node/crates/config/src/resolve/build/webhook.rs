@@ -32,7 +32,8 @@ pub(super) fn webhook(
     }
     if let Some(moved) = own.last("move-to") {
         let error = Diagnostic::error(moved.at(0), "the files of a webhook cannot be moved");
-        let help = "they are deleted after they are posted; add a second <acct-file> to keep the records";
+        let help =
+            "they are deleted after they are posted; add a second <acct-file> to keep the records";
         diagnostics.push(error.with_help(help));
     }
     let max_interval = own.time("http-webhook-max-interval");

@@ -112,8 +112,10 @@ pub(super) const TABLE: &[Directive] = &[
         .default("no")
         .since("5.0")
         .example("count-moved-records no")
-        .doc("Log the number of records of each type in a file when it is moved to the move-to \
-             directory."),
+        .doc(
+            "Log the number of records of each type in a file when it is moved to the move-to \
+             directory.",
+        ),
 ];
 
 /// Webhooks: records posted over HTTP.
@@ -139,8 +141,10 @@ pub(super) const WEBHOOK: &[Directive] = &[
     Directive::new("http-webhook-certificate", ACCT_FILE, FILE)
         .since("5.0r5")
         .example("http-webhook-certificate /etc/convoy/webhook.pem")
-        .doc("PEM file with the client certificate and its key, presented if the webhook's server \
-             asks for one."),
+        .doc(
+            "PEM file with the client certificate and its key, presented if the webhook's server \
+             asks for one.",
+        ),
     Directive::new("http-webhook-ca-file", ACCT_FILE, FILE)
         .since("5.0r5")
         .example("http-webhook-ca-file /etc/ssl/certs/ca-certificates.crt")
@@ -163,14 +167,18 @@ pub(super) const WEBHOOK: &[Directive] = &[
     )
     .since("5.0r5")
     .example("http-webhook-transfer-encoding gzip")
-    .doc("Compress webhook requests (Content-Encoding: gzip). Without this directive they are \
-         sent uncompressed."),
+    .doc(
+        "Compress webhook requests (Content-Encoding: gzip). Without this directive they are \
+         sent uncompressed.",
+    ),
     Directive::new("http-webhook-log-verbose", ACCT_FILE, BOOLEAN)
         .default("no")
         .since("5.0r5")
         .example("http-webhook-log-verbose no")
-        .doc("Log each webhook request that the server accepts, and the server's response in \
-             addition to its status."),
+        .doc(
+            "Log each webhook request that the server accepts, and the server's response in \
+             addition to its status.",
+        ),
     Directive::new("http-webhook-connect-timeout", ACCT_FILE, TIME)
         .default("5s")
         .since("5.0r5")

@@ -63,8 +63,10 @@ pub(super) const LISTENERS: &[Directive] = &[
         .since("5.0")
         .moot(OLD_TLS)
         .example("tls-allow-sslv3 no")
-        .doc("In PowerMTA, allowed SSL 3.0 on this listener; later versions of its guide reject \
-             the directive."),
+        .doc(
+            "In PowerMTA, allowed SSL 3.0 on this listener; later versions of its guide reject \
+             the directive.",
+        ),
     Directive::new("tls-allow-tlsv1", API_LISTENER, BOOLEAN)
         .default("no")
         .since("5.0")
@@ -102,6 +104,8 @@ pub(super) const LISTENERS: &[Directive] = &[
         .since("5.0r5")
         .moot(NO_DHE)
         .example("tls-dh-key-length 2048")
-        .doc("In PowerMTA, set the length in bits of the Diffie-Hellman parameters on this \
-             listener."),
+        .doc(
+            "In PowerMTA, set the length in bits of the Diffie-Hellman parameters on this \
+             listener.",
+        ),
 ];

@@ -167,8 +167,10 @@ pub(super) const TABLE: &[Directive] = &[
     Directive::new("tls-report-organization", GLOBAL, TEXT)
         .since("convoy 0.1")
         .example("tls-report-organization \"Example Limited\"")
-        .doc("Name of the reporting organization in TLS reports. The default is the first \
-             host-name."),
+        .doc(
+            "Name of the reporting organization in TLS reports. The default is the first \
+             host-name.",
+        ),
     Directive::new("tls-report-contact", GLOBAL, EMAIL)
         .since("convoy 0.1")
         .example("tls-report-contact postmaster@example.com")

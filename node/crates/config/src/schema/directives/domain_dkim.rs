@@ -137,13 +137,17 @@ pub(super) const SECOND: &[Directive] = &[
         .doc("Canonicalisation of the headers for the second signature."),
     Directive::new("second-dkim-headers", DOMAIN, LIST)
         .example("second-dkim-headers List-Unsubscribe,Feedback-ID")
-        .doc("Headers that the second signature covers in addition to the headers that are always \
-             signed."),
+        .doc(
+            "Headers that the second signature covers in addition to the headers that are always \
+             signed.",
+        ),
     Directive::new("second-dkim-disallow-adding-headers", DOMAIN, LIST)
         .since("5.0")
         .example("second-dkim-disallow-adding-headers Subject,To")
-        .doc("Headers to oversign in the second signature, so that adding another instance breaks \
-             it."),
+        .doc(
+            "Headers to oversign in the second signature, so that adding another instance breaks \
+             it.",
+        ),
     Directive::new("second-dkim-identity", DOMAIN, WORD)
         .default("sender-or-from")
         .example("second-dkim-identity @news.example.com")

@@ -15,8 +15,10 @@ pub(super) const TABLE: &[Directive] = &[
         .default("no")
         .since("3.0")
         .example("log-commands no")
-        .doc("Log the SMTP commands and replies exchanged with the domain's servers. Passwords \
-             are omitted."),
+        .doc(
+            "Log the SMTP commands and replies exchanged with the domain's servers. Passwords \
+             are omitted.",
+        ),
     Directive::new("log-data", DOMAIN, BOOLEAN)
         .default("no")
         .since("3.0")

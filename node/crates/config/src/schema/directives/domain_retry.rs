@@ -76,8 +76,10 @@ pub(super) const TABLE: &[Directive] = &[
     Directive::new("bounce-upon-pix-transfer-failure", DOMAIN, BOOLEAN)
         .default("no")
         .example("bounce-upon-pix-transfer-failure no")
-        .doc("Like bounce-upon-transfer-failure, but only for servers behind a PIX firewall, \
-             which is recognised by ten or more asterisks in the greeting."),
+        .doc(
+            "Like bounce-upon-transfer-failure, but only for servers behind a PIX firewall, \
+             which is recognised by ten or more asterisks in the greeting.",
+        ),
     Directive::new("smtp-553-means-invalid-mailbox", DOMAIN, BOOLEAN)
         .default("yes")
         .example("smtp-553-means-invalid-mailbox yes")

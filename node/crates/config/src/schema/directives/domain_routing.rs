@@ -160,8 +160,10 @@ pub(super) const PROTOCOL: &[Directive] = &[
         .moot(SENDER_ID)
         .since("3.0")
         .example("check-mfrom-outbound no")
-        .doc("In PowerMTA, checked the envelope sender of outgoing mail against the Sender ID \
-             rules."),
+        .doc(
+            "In PowerMTA, checked the envelope sender of outgoing mail against the Sender ID \
+             rules.",
+        ),
     Directive::new("check-pra-outbound", DOMAIN, BOOLEAN)
         .default("no")
         .moot(SENDER_ID)

@@ -10,8 +10,10 @@ pub(super) const TABLE: &[Directive] = &[
         .node_local()
         .since("3.0")
         .example("dummy-smtp-ip 127.0.0.1")
-        .doc("Address on which the dummy service listens. By default it is reachable only from \
-             this host."),
+        .doc(
+            "Address on which the dummy service listens. By default it is reachable only from \
+             this host.",
+        ),
     Directive::new("dummy-smtp-port", GLOBAL, PORT)
         .node_local()
         .default("0")
@@ -44,8 +46,10 @@ pub(super) const TABLE: &[Directive] = &[
     Directive::new("dummy-smtp-has-mailmerge", GLOBAL, BOOLEAN)
         .default("no")
         .example("dummy-smtp-has-mailmerge no")
-        .doc("Offer the mail merge commands in the dummy service. Not documented in any PowerMTA \
-             guide."),
+        .doc(
+            "Offer the mail merge commands in the dummy service. Not documented in any PowerMTA \
+             guide.",
+        ),
     Directive::new(
         "dummy-smtp-latency",
         GLOBAL,
@@ -53,8 +57,10 @@ pub(super) const TABLE: &[Directive] = &[
     )
     .default("0")
     .example("dummy-smtp-latency 100")
-    .doc("How long the dummy service waits before it replies. Pipelined commands share a single \
-         delay."),
+    .doc(
+        "How long the dummy service waits before it replies. Pipelined commands share a single \
+         delay.",
+    ),
     Directive::new("dummy-smtp-update-stats", GLOBAL, BOOLEAN)
         .default("yes")
         .example("dummy-smtp-update-stats yes")
@@ -74,8 +80,10 @@ pub(super) const TABLE: &[Directive] = &[
     Directive::new("dummy-smtp-blacklist-bounce-method", GLOBAL, WORD)
         .default("random")
         .example("dummy-smtp-blacklist-bounce-method random")
-        .doc("How the dummy service chooses the mail to reject; the only method is random. Not \
-             documented in any PowerMTA guide."),
+        .doc(
+            "How the dummy service chooses the mail to reject; the only method is random. Not \
+             documented in any PowerMTA guide.",
+        ),
     Directive::new(
         "dummy-smtp-blacklist-bounce-percent",
         GLOBAL,
@@ -83,6 +91,8 @@ pub(super) const TABLE: &[Directive] = &[
     )
     .default("0")
     .example("dummy-smtp-blacklist-bounce-percent 5")
-    .doc("Percentage of messages that the dummy service rejects. Not documented in any PowerMTA \
-         guide."),
+    .doc(
+        "Percentage of messages that the dummy service rejects. Not documented in any PowerMTA \
+         guide.",
+    ),
 ];

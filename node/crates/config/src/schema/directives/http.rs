@@ -51,8 +51,10 @@ pub(super) const TABLE: &[Directive] = &[
         .repeated()
         .since("3.0")
         .example("no-http-mgmt-source 10.0.0.0/8")
-        .doc("Networks that are excluded from the read access that http-mgmt-source grants to the \
-             web monitor."),
+        .doc(
+            "Networks that are excluded from the read access that http-mgmt-source grants to the \
+             web monitor.",
+        ),
     Directive::new("http-api-key", GLOBAL, WORD)
         .repeated()
         .since("5.0")
@@ -86,15 +88,19 @@ pub(super) const TABLE: &[Directive] = &[
     .default("0")
     .since("5.0")
     .example("http-strict-transport-security-max-age 31536000")
-    .doc("The max-age of the Strict-Transport-Security header: for how many seconds a browser \
-         that connected over HTTPS must use only HTTPS."),
+    .doc(
+        "The max-age of the Strict-Transport-Security header: for how many seconds a browser \
+         that connected over HTTPS must use only HTTPS.",
+    ),
     Directive::new("http-tls-allow-sslv3", GLOBAL, BOOLEAN)
         .default("no")
         .since("5.0")
         .moot(OLD_TLS)
         .example("http-tls-allow-sslv3 no")
-        .doc("In PowerMTA, allowed SSL 3.0 in the web monitor; later versions of its guide reject \
-             the directive."),
+        .doc(
+            "In PowerMTA, allowed SSL 3.0 in the web monitor; later versions of its guide reject \
+             the directive.",
+        ),
     Directive::new("http-tls-allow-tlsv1", GLOBAL, BOOLEAN)
         .default("no")
         .since("5.0")
@@ -132,8 +138,10 @@ pub(super) const TABLE: &[Directive] = &[
         .since("5.0r5")
         .moot(NO_DHE)
         .example("http-tls-dh-key-length 2048")
-        .doc("In PowerMTA, set the length in bits of the Diffie-Hellman parameters in the web \
-             monitor."),
+        .doc(
+            "In PowerMTA, set the length in bits of the Diffie-Hellman parameters in the web \
+             monitor.",
+        ),
     Directive::new("http-tls-ca-file", GLOBAL, FILE)
         .overridable()
         .since("5.0")
@@ -164,8 +172,10 @@ pub(super) const TABLE: &[Directive] = &[
         .default("no")
         .since("5.0")
         .example("http-log-requests yes")
-        .doc("Log each request to the web monitor: the client, the requested resource and the \
-             response status."),
+        .doc(
+            "Log each request to the web monitor: the client, the requested resource and the \
+             response status.",
+        ),
     Directive::new("http-default-max-items", GLOBAL, COUNT)
         .default("10")
         .since("5.0")

@@ -228,6 +228,8 @@ pub(super) const SECTION: &[Directive] = &[
         .since("5.0r5")
         .moot(NO_DHE)
         .example("tls-dh-key-length 2048")
-        .doc("In PowerMTA, set the length in bits of the Diffie-Hellman parameters on this \
-             listener."),
+        .doc(
+            "In PowerMTA, set the length in bits of the Diffie-Hellman parameters on this \
+             listener.",
+        ),
 ];

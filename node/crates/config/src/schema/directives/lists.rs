@@ -80,8 +80,10 @@ pub(super) const TABLE: &[Directive] = &[
     Directive::new("*", PATTERN_LIST, &[Arg::required("RESULT", Kind::Special)])
         .repeated()
         .example("* virtual-mta=other")
-        .doc("Match every message that no earlier line matched. The possible results are the same \
-             as for the header directive."),
+        .doc(
+            "Match every message that no earlier line matched. The possible results are the same \
+             as for the header directive.",
+        ),
     Directive::new(
         "reply",
         SMTP_PATTERN_LIST,

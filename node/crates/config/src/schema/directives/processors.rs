@@ -29,8 +29,10 @@ pub(super) const TABLE: &[Directive] = &[
     Directive::new("forward-unmatched-to", PROCESSORS, EMAIL)
         .repeated()
         .example("forward-unmatched-to postmaster@example.com")
-        .doc("Address that receives mail which is not recognised as a bounce or complaint, \
-             instead of the original recipient."),
+        .doc(
+            "Address that receives mail which is not recognised as a bounce or complaint, \
+             instead of the original recipient.",
+        ),
     Directive::new("forward-errors-to", PROCESSORS, EMAIL)
         .repeated()
         .example("forward-errors-to postmaster@example.com")

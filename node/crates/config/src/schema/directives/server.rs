@@ -213,8 +213,10 @@ pub(super) const RELAY: &[Directive] = &[
     .moot(NO_SIGNALS)
     .since("5.0")
     .example("enable-signals true,subaccount=7")
-    .doc("In PowerMTA, enabled the reporting of events to SparkPost Signals, for a subaccount or \
-         according to a <signals-filter>."),
+    .doc(
+        "In PowerMTA, enabled the reporting of events to SparkPost Signals, for a subaccount or \
+         according to a <signals-filter>.",
+    ),
 ];
 
 /// Connections and resources of the server as a whole.

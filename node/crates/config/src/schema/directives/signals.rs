@@ -33,9 +33,7 @@ pub(super) const TABLE: &[Directive] = &[
         .moot(NO_SIGNALS)
         .since("5.0")
         .example("process-x-sp-subaccount-id no")
-        .doc(
-            "In PowerMTA, let a message select its subaccount with an x-sp-subaccount-id header.",
-        ),
+        .doc("In PowerMTA, let a message select its subaccount with an x-sp-subaccount-id header."),
     Directive::new("retain-x-sp-subaccount-id", SIGNALS, BOOLEAN)
         .default("no")
         .moot(NO_SIGNALS)
@@ -53,8 +51,10 @@ pub(super) const TABLE: &[Directive] = &[
         .moot(NO_SIGNALS)
         .since("5.0")
         .example("min-free-space 20M")
-        .doc("In PowerMTA, the amount of free space below which events were not kept for later \
-             upload."),
+        .doc(
+            "In PowerMTA, the amount of free space below which events were not kept for later \
+             upload.",
+        ),
     Directive::new("privacy-policy", SIGNALS, PRIVACY)
         .default("retain")
         .moot(NO_SIGNALS)
@@ -70,8 +70,10 @@ pub(super) const TABLE: &[Directive] = &[
     .repeated()
     .since("5.0")
     .example("sender-or-from news.example.com disable-signals")
-    .doc("In PowerMTA, selected the messages to report by the domain of their Sender or From \
-         header."),
+    .doc(
+        "In PowerMTA, selected the messages to report by the domain of their Sender or From \
+         header.",
+    ),
 ];
 
 /// Directives of `<gm-imprinter>`.

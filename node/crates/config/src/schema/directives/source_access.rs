@@ -64,9 +64,7 @@ pub(super) const TABLE: &[Directive] = &[
     Directive::new("require-starttls-before-auth", SOURCE, BOOLEAN)
         .default("no")
         .example("require-starttls-before-auth yes")
-        .doc(
-            "Offer and accept authentication only on encrypted connections, for all mechanisms.",
-        ),
+        .doc("Offer and accept authentication only on encrypted connections, for all mechanisms."),
     Directive::new("allow-unencrypted-plain-auth", SOURCE, BOOLEAN)
         .default("no")
         .example("allow-unencrypted-plain-auth no")

@@ -16,9 +16,7 @@ pub(super) const TABLE: &[Directive] = &[
     Directive::new("trace-dkim-check", SOURCE, BOOLEAN)
         .default("no")
         .example("trace-dkim-check no")
-        .doc(
-            "Record the DNS queries of the DKIM check in the log and in an X-DNS-Trace header.",
-        ),
+        .doc("Record the DNS queries of the DKIM check in the log and in an X-DNS-Trace header."),
     Directive::new("check-spf-inbound", SOURCE, BOOLEAN)
         .default("no")
         .example("check-spf-inbound no")
@@ -87,16 +85,12 @@ pub(super) const TABLE: &[Directive] = &[
         .default("no")
         .since("5.0")
         .example("reject-iprev-check-temperror no")
-        .doc(
-            "Reply 451 4.4.3 to MAIL when the reverse DNS check ends in a temporary error.",
-        ),
+        .doc("Reply 451 4.4.3 to MAIL when the reverse DNS check ends in a temporary error."),
     Directive::new("reject-iprev-check-permerror", SOURCE, BOOLEAN)
         .default("no")
         .since("5.0")
         .example("reject-iprev-check-permerror no")
-        .doc(
-            "Reply 550 5.7.25 to MAIL when the client's address has no name in reverse DNS.",
-        ),
+        .doc("Reply 550 5.7.25 to MAIL when the client's address has no name in reverse DNS."),
     Directive::new("reject-iprev-check-fail", SOURCE, BOOLEAN)
         .default("no")
         .since("5.0")

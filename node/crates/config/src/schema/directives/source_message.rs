@@ -99,14 +99,11 @@ pub(super) const TABLE: &[Directive] = &[
         "Name of another header whose value becomes the job identifier, unless a processed x-job \
          header supplies one. The header stays in the message.",
     ),
-    Directive::new("jobid-prefix", SOURCE, WORD)
-        .since("5.0")
-        .example("jobid-prefix {auth}")
-        .doc(
-            "Text that is prepended verbatim to the job identifier, except that {auth} is \
+    Directive::new("jobid-prefix", SOURCE, WORD).since("5.0").example("jobid-prefix {auth}").doc(
+        "Text that is prepended verbatim to the job identifier, except that {auth} is \
              replaced by the name of the authenticated user. A message without a job identifier \
              gets no prefix.",
-        ),
+    ),
     Directive::new("process-x-envid", SOURCE, BOOLEAN)
         .default("no")
         .example("process-x-envid yes")

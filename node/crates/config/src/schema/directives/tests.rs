@@ -110,7 +110,11 @@ fn implemented_domain_directives_are_not_marked_as_no_ops() {
     let read = include_str!("../../resolve/build/domain.rs");
     let moot = rows().filter(|row| matches!(row.support, Support::Moot(_)));
     for row in moot.filter(|row| row.scopes.contains(&Scope::Domain)) {
-        assert!(!read.contains(&format!("\"{}\"", row.name)), "{} is marked as having no effect, but is implemented", row.name);
+        assert!(
+            !read.contains(&format!("\"{}\"", row.name)),
+            "{} is marked as having no effect, but is implemented",
+            row.name
+        );
     }
 }
 

@@ -14,8 +14,10 @@ pub(super) const MEMBERS: &[Directive] = &[
         .repeated()
         .since("3.0")
         .example("smtp-source-ip 10.0.0.7")
-        .doc("Old name of smtp-source-host, usually combined with a host-name directive for the \
-             EHLO name."),
+        .doc(
+            "Old name of smtp-source-host, usually combined with a host-name directive for the \
+             EHLO name.",
+        ),
     Directive::new("max-smtp-out", VMTA, LIMIT)
         .default("unlimited")
         .example("max-smtp-out 200")
@@ -89,6 +91,8 @@ pub(super) const POOL_LINES: &[Directive] = &[
         .default("unlimited")
         .since("5.0")
         .example("max-smtp-out 200")
-        .doc("Maximum number of concurrent connections for each member that does not set its own \
-             max-smtp-out."),
+        .doc(
+            "Maximum number of concurrent connections for each member that does not set its own \
+             max-smtp-out.",
+        ),
 ];

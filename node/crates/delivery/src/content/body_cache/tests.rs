@@ -77,7 +77,9 @@ async fn until(is_so: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), looks).await.expect("the condition should hold within the timeout");
+    tokio::time::timeout(Duration::from_secs(20), looks)
+        .await
+        .expect("the condition should hold within the timeout");
 }
 
 fn long() -> String {

@@ -283,7 +283,11 @@ fn new_arrivals_bypass_the_page_read_unless_earlier_rows_are_pending() {
     assert_eq!(arrive(&mut feed, 6), Some(1));
     feed.rewind();
     assert_eq!(arrive(&mut feed, 7), None, "earlier rows must be read first");
-    assert_eq!(recipients(&rows.read(&mut feed, 9, 0)), 2, "the first recipients were never finished");
+    assert_eq!(
+        recipients(&rows.read(&mut feed, 9, 0)),
+        2,
+        "the first recipients were never finished"
+    );
     assert_eq!(arrive(&mut feed, 6), None, "the row was already handed out");
 }
 

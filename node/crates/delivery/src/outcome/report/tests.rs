@@ -181,7 +181,10 @@ fn bcc_upon_delivery_makes_one_copy_of_submitted_mail() {
     assert!(envelope.suppress_dsn && envelope.size_bytes == copy.body.len() as u64);
     assert!(envelope.dated_when_sent, "the copy also needs a Date field");
     assert!(copies(&case, [deferred; 3]).is_empty());
-    assert!(copies(&case, [deferred, deferred, delivered]).is_empty(), "the BCC address already received the message");
+    assert!(
+        copies(&case, [deferred, deferred, delivered]).is_empty(),
+        "the BCC address already received the message"
+    );
 }
 
 #[test]

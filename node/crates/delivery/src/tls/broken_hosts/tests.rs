@@ -22,8 +22,14 @@ fn local_and_cluster_entries_both_apply_immediately() {
     let others = cluster(&[host("192.0.2.2:25", 50, 900)]);
     let now = Timestamp(100);
     assert!(memory.remember(host("192.0.2.1:25", 100, 900), &others, now));
-    assert!(!memory.remember(host("192.0.2.1:25", 100, 900), &others, now), "already listed locally");
-    assert!(!memory.remember(host("192.0.2.2:25", 100, 900), &others, now), "already in the cluster state");
+    assert!(
+        !memory.remember(host("192.0.2.1:25", 100, 900), &others, now),
+        "already listed locally"
+    );
+    assert!(
+        !memory.remember(host("192.0.2.2:25", 100, 900), &others, now),
+        "already in the cluster state"
+    );
     assert!(!memory.remember(host("192.0.2.3:25", 100, 100), &others, now), "already expired");
     for (address, verifies, now, known) in [
         ("192.0.2.1:25", false, 100, true),
@@ -53,7 +59,10 @@ fn a_verification_failure_applies_only_to_its_host_name() {
     assert!(memory.remember(named("mx.one.example"), &none, now));
     assert!(memory.known(&none, key, Some("MX.one.example"), now).is_some());
     assert!(memory.known(&none, key, Some("mx.two.example"), now).is_none());
-    assert!(!memory.remember(named("mx.two.example"), &none, now), "two names would keep replacing each other");
+    assert!(
+        !memory.remember(named("mx.two.example"), &none, now),
+        "two names would keep replacing each other"
+    );
     let later = BrokenHost { until: Timestamp(950), ..named("mx.two.example") };
     assert!(memory.remember(later, &none, Timestamp(900)), "the first entry has expired");
 }
@@ -119,7 +128,10 @@ fn tls_is_tried_again_with_a_host_that_refuses_plaintext() {
         assert!(memory.known(&others, key, None, Timestamp(100)).is_none(), "{address}");
     }
     assert!(memory.batch(Timestamp(100)).is_empty(), "the entry is no longer proposed");
-    assert!(memory.remember(host(there, 200, 900), &others, Timestamp(200)), "a later failure is recorded");
+    assert!(
+        memory.remember(host(there, 200, 900), &others, Timestamp(200)),
+        "a later failure is recorded"
+    );
 }
 
 #[test]

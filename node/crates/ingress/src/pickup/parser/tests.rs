@@ -114,7 +114,10 @@ fn invalid_files_are_rejected_with_a_reason() {
         ("MAIL FROM:<a@b.c>\nRCPT TO:<d@@e>\nRCPT TO:<d@e.f>\nDATA\nhi\n.\n", "501 5.1.3"),
         ("MAIL FROM:<a@b.c>\nDATA\nhi\n.\n", "554 5.5.1"),
         ("MAIL FROM:<a@b.c>\nAUTH PLAIN AGEAYg==\n", "5"),
-        ("MAIL FROM:<a@b.c>\nRCPT TO:<d@e.f>\nDATA\nhi\n.\nMAIL FROM:<a@b.c>\n", "more data follows"),
+        (
+            "MAIL FROM:<a@b.c>\nRCPT TO:<d@e.f>\nDATA\nhi\n.\nMAIL FROM:<a@b.c>\n",
+            "more data follows",
+        ),
     ] {
         let fault = read(file).expect_err(file).to_string();
         assert!(fault.contains(reason), "{file}\n{fault}");

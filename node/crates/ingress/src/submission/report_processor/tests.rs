@@ -38,7 +38,9 @@ fn config(bounces: &str, complaints: &str) -> Config {
 /// Builds the submission of `text`, which has LF line endings, for these recipients.
 fn accept(config: &Config, recipients: &[&str], text: &str) -> Submission {
     let client = IpAddr::from([192, 0, 2, 25]);
-    let Ok(Command::Mail(mail)) = Command::parse(b"MAIL FROM:<>") else { panic!("not a MAIL command") };
+    let Ok(Command::Mail(mail)) = Command::parse(b"MAIL FROM:<>") else {
+        panic!("not a MAIL command")
+    };
     let rcpt = |address: &&str| match Command::parse(format!("RCPT TO:<{address}>").as_bytes()) {
         Ok(Command::Rcpt(rcpt)) => rcpt,
         other => panic!("{other:?}"),
@@ -78,7 +80,10 @@ fn a_bounce_is_logged_and_discarded() {
     assert_eq!(goes(&submission), [format!("{to} {{bounceprocessor}}/{{default}}")]);
     assert_eq!(submission.envelope.recipients[0].notify, Notify::Never);
     let stored = String::from_utf8_lossy(&submission.body).into_owned();
-    assert!(stored.ends_with("@relay.example.org>\r\n\r\n"), "only the header should be stored: {stored}");
+    assert!(
+        stored.ends_with("@relay.example.org>\r\n\r\n"),
+        "only the header should be stored: {stored}"
+    );
     let expected = Record {
         message: Some(MessageId(1)),
         orig: to.to_owned(),

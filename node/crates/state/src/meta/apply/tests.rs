@@ -169,7 +169,11 @@ fn node_ids_are_never_reused() {
     assert_eq!(meta.change(&Change::forget(NodeId(2))), Answer::Refused, "it has a replica");
     let one = Placement { voters: vec![NodeId(1)], learners: vec![], reached: false };
     assert_eq!(meta.change(&Change::place(GroupId(2), &one)), Answer::Done);
-    assert_eq!(meta.change(&Change::forget(NodeId(2))), Answer::Refused, "it may still have its replica");
+    assert_eq!(
+        meta.change(&Change::forget(NodeId(2))),
+        Answer::Refused,
+        "it may still have its replica"
+    );
     assert_eq!(meta.change(&Change::reached(GroupId(2), &both)), Answer::Refused);
     assert_eq!(meta.change(&Change::reached(GroupId(2), &one)), Answer::Done);
     assert_eq!(meta.change(&Change::forget(NodeId(2))), Answer::Done);
@@ -245,7 +249,11 @@ fn a_format_is_used_when_all_members_read_it() {
     let before = meta.state.clone();
     assert_eq!(meta.change(&Change::raise_level(2)), Answer::Done);
     assert_eq!(meta.join(), Answer::Refused, "a node with an older format cannot join");
-    assert_eq!(meta.change(&Change::raise_level(1)), Answer::Refused, "the level cannot be lowered");
+    assert_eq!(
+        meta.change(&Change::raise_level(1)),
+        Answer::Refused,
+        "the level cannot be lowered"
+    );
 
     // A member that was downgraded to its old binary after it reported the newer format.
     let (mut old, _) = MetaMachine::reading(ONE);
@@ -260,7 +268,11 @@ fn a_format_is_used_when_all_members_read_it() {
 #[test]
 fn a_version_that_is_too_old_or_too_new_does_not_open_the_state() {
     let mut meta = Meta::new();
-    assert_eq!(meta.change(&Change::raise_level(2)), Answer::Done, "a standalone node has no members to wait for");
+    assert_eq!(
+        meta.change(&Change::raise_level(2)),
+        Answer::Done,
+        "a standalone node has no members to wait for"
+    );
     for (formats, opens) in [(ONE, false), (TWO, true), (Formats { oldest: 3, newest: 4 }, false)] {
         let (mut machine, _) = MetaMachine::reading(formats);
         assert_eq!(machine.opened(&meta.state).is_ok(), opens, "{formats:?}");
@@ -547,7 +559,11 @@ fn a_new_ca_is_activated_once_trusted_and_the_old_one_dropped_once_unused() {
     assert_eq!(meta.change(&Change::switch_authority()), Answer::Refused, "there is no next CA");
     assert_eq!(meta.change(&Change::next_authority(&next)), Answer::Done);
     assert_eq!(meta.change(&Change::next_authority(&next)), Answer::Refused, "one at a time");
-    assert_eq!(meta.change(&Change::switch_authority()), Answer::Refused, "no member trusts it yet");
+    assert_eq!(
+        meta.change(&Change::switch_authority()),
+        Answer::Refused,
+        "no member trusts it yet"
+    );
     assert_eq!(meta.change(&Change::forget_authority()), Answer::Refused, "it is needed");
     told(&mut meta, "certnewbridge");
     assert_eq!(meta.change(&Change::switch_authority()), Answer::Done);

@@ -93,7 +93,8 @@ pub(super) fn count(
 ) -> Result<(Answer, bool), MachineError> {
     let mark = keys::tls_mark(NodeId(told.node_id));
     if let Some(last) = changes.get(Table::State, &mark)? {
-        let last = last.as_slice().try_into().map_err(|_| BadRow("the sequence number of TLS counts"))?;
+        let last =
+            last.as_slice().try_into().map_err(|_| BadRow("the sequence number of TLS counts"))?;
         let last = u64::from_be_bytes(last);
         if told.sequence <= last {
             return Ok((Answer::Number(last), false));

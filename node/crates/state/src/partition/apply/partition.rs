@@ -137,7 +137,9 @@ pub fn live_bodies(view: &dyn View, after: u64, upto: u64) -> Result<Vec<BodyPar
         let to = keys::chunk(kind, BodyPart { index: upto + 1, part: 0 });
         for row in view.scan(Table::State, &from, &to, usize::MAX)? {
             let part = keys::read_chunk(&row.key);
-            parts.push(part.ok_or_else(|| MachineError::Inconsistent("malformed chunk key".into()))?);
+            parts.push(
+                part.ok_or_else(|| MachineError::Inconsistent("malformed chunk key".into()))?,
+            );
         }
     }
     parts.sort_unstable();
@@ -204,7 +206,10 @@ impl Run<'_> {
         let at = OutboxPosition { index: self.index, n: self.rows };
         self.changes.insert(Table::Outbox, keys::outbox(at), record.to_vec());
         self.rows = self.rows.checked_add(1).ok_or_else(|| {
-            MachineError::Inconsistent(format!("entry {} creates too many accounting rows", self.index))
+            MachineError::Inconsistent(format!(
+                "entry {} creates too many accounting rows",
+                self.index
+            ))
         })?;
         self.counters.rows_made += 1;
         self.effects.push(Effect::Outbox);
@@ -242,8 +247,9 @@ impl Run<'_> {
     }
 
     fn acknowledge(&mut self, ack: &proto::OutboxAck) -> Result<Answer, MachineError> {
-        let n = u16::try_from(ack.n)
-            .map_err(|_| MachineError::Inconsistent("acknowledged outbox position is out of range".to_owned()))?;
+        let n = u16::try_from(ack.n).map_err(|_| {
+            MachineError::Inconsistent("acknowledged outbox position is out of range".to_owned())
+        })?;
         let upto = keys::outbox_after(OutboxPosition { index: ack.index, n });
         let before = self.changes.get(Table::State, keys::ACKNOWLEDGED)?.unwrap_or_default();
         if before < upto {

@@ -47,9 +47,9 @@ impl Run<'_> {
         row: proto::RecipientRow,
         result: proto::RecipientResult,
     ) -> Result<(), MachineError> {
-        let outcome = result
-            .outcome
-            .ok_or_else(|| MachineError::Inconsistent("a delivery result has no outcome".to_owned()))?;
+        let outcome = result.outcome.ok_or_else(|| {
+            MachineError::Inconsistent("a delivery result has no outcome".to_owned())
+        })?;
         match codec::read_outcome(outcome.clone())?.class {
             Class::Delivered => self.counters.delivered += 1,
             Class::Bounced => self.counters.bounced += 1,
@@ -140,7 +140,10 @@ impl Run<'_> {
         let (queue, due) = Self::due_key(at, number, row)?;
         let waits = self.changes.get(Table::Due, &due)?.is_some();
         ensure(waits != row.held, || {
-            format!("recipient {number} of {at} in {queue}: held {}, in due index {waits}", row.held)
+            format!(
+                "recipient {number} of {at} in {queue}: held {}, in due index {waits}",
+                row.held
+            )
         })?;
         if waits {
             self.changes.delete(Table::Due, &due);
@@ -170,7 +173,9 @@ impl Run<'_> {
         self.counters.open_recipients -= 1;
         let count = keys::open_count(at);
         let Some(open) = self.changes.get(Table::Message, &count)? else {
-            ensure(number == 0, || format!("message {at} has a single recipient, but recipient {number} was finished"))?;
+            ensure(number == 0, || {
+                format!("message {at} has a single recipient, but recipient {number} was finished")
+            })?;
             return self.finish_message(at);
         };
         let open = u32::from_be_bytes(open.try_into().map_err(|_| {
@@ -184,7 +189,9 @@ impl Run<'_> {
         self.changes.delete(Table::Message, &count);
         let (from, to) = keys::recipients(at);
         let left = self.changes.scan(Table::Recipient, &from, &to, 1)?;
-        ensure(left.is_empty(), || format!("message {at} is finished but still has recipient rows"))?;
+        ensure(left.is_empty(), || {
+            format!("message {at} is finished but still has recipient rows")
+        })?;
         self.finish_message(at)
     }
 

@@ -191,8 +191,9 @@ impl Run<'_> {
             self.changes.delete_range(Table::Token, &start, &end);
         }
         for row in &old {
-            let id = keys::read_token_at(&row.key)
-                .ok_or_else(|| MachineError::Inconsistent("malformed deduplication key".to_owned()))?;
+            let id = keys::read_token_at(&row.key).ok_or_else(|| {
+                MachineError::Inconsistent("malformed deduplication key".to_owned())
+            })?;
             self.forget_token(id)?;
         }
         let mut forgotten = old.len() as u64;

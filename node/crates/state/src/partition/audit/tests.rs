@@ -88,10 +88,19 @@ fn each_kind_of_inconsistency_is_found() {
     counted.rows.insert((Table::State, keys::COUNTERS.to_vec()), counters.encode_to_vec());
     for (state, expected) in [
         (removed(Table::Due, &first(Table::Due)), "is not scheduled in its queue"),
-        (removed(Table::Recipient, &recipient), "the counters show 3 open recipients, but 2 were found"),
-        (removed(Table::Recipient, &recipient), "the due index has a stray entry for recipient 0 of p0:2.0"),
+        (
+            removed(Table::Recipient, &recipient),
+            "the counters show 3 open recipients, but 2 were found",
+        ),
+        (
+            removed(Table::Recipient, &recipient),
+            "the due index has a stray entry for recipient 0 of p0:2.0",
+        ),
         (removed(Table::Message, &keys::message(at(2))), "recipient 0 of p0:2.0 has no message"),
-        (removed(Table::Outbox, &first(Table::Outbox)), "the counters show 6 waiting accounting rows"),
+        (
+            removed(Table::Outbox, &first(Table::Outbox)),
+            "the counters show 6 waiting accounting rows",
+        ),
         (strange, "cannot be read"),
         (counted, "9 accepted, but 0 delivered + 0 bounced + 0 deleted + 0 queued"),
     ] {

@@ -202,7 +202,8 @@ fn explicit_curve_parameters_are_rejected_with_a_conversion_command() {
     let key = shop.file("alone.key", &["named.key"]);
     let text = load_with(&alone, &[key]).unwrap_err().to_string();
     assert!(text.contains("alone.pem: the EC key has explicit parameters"), "{text}");
-    load(&shop.file("file.pem", &["named.crt", "named.key"])).expect("the suggested conversion produces a usable key");
+    load(&shop.file("file.pem", &["named.crt", "named.key"]))
+        .expect("the suggested conversion produces a usable key");
 }
 
 #[test]

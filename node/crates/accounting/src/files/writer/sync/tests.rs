@@ -116,7 +116,11 @@ fn crash_at_any_point_leaves_every_row_exactly_once() {
             if failed {
                 run(&disk, &mut written, ALL).unwrap();
             }
-            assert_eq!(files(&disk), expected, "killed after entry {killed}, power failure at step {step}");
+            assert_eq!(
+                files(&disk),
+                expected,
+                "killed after entry {killed}, power failure at step {step}"
+            );
             if !failed {
                 done.unwrap();
                 assert!(step > 30, "{step} steps are too few for a meaningful test");

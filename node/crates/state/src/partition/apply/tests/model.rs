@@ -293,7 +293,10 @@ impl Run {
         assert_eq!(sizes(&rebuilt), sizes(&self.partition.index));
         for (queue, figures) in rebuilt.figures(GROUP).queues {
             let hint = self.partition.index.figures(GROUP).queues[&queue].next_due;
-            assert!(hint <= figures.next_due || figures.next_due.is_none(), "the next-due hint must not be later than the real due time");
+            assert!(
+                hint <= figures.next_due || figures.next_due.is_none(),
+                "the next-due hint must not be later than the real due time"
+            );
         }
     }
 }
