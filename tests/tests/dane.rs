@@ -170,6 +170,8 @@ async fn forged(forgery: Forgery) -> Result<(Site, Sink)> {
     Ok((site, clear))
 }
 
+/// A forged denial of TLSA records must not be trusted because it carries the SOA record of an
+/// unrelated unsigned zone. Mail would be sent in plaintext.
 #[tokio::test(flavor = "multi_thread")]
 async fn hiding_tlsa_records_does_not_downgrade_to_plaintext() -> Result<()> {
     for forgery in [Forgery::NoTlsa, Forgery::OtherTlsa] {
@@ -184,6 +186,8 @@ async fn hiding_tlsa_records_does_not_downgrade_to_plaintext() -> Result<()> {
     Ok(())
 }
 
+/// A forged NXDOMAIN must not be trusted because it carries the SOA record of an unrelated unsigned
+/// zone. Mail under `use-dane` would bounce.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forged_nxdomain_does_not_bounce_mail_for_a_signed_domain() -> Result<()> {
     let (site, clear) = forged(Forgery::NoDomain).await?;

@@ -220,6 +220,8 @@ impl StoresServerSessions for Stumbling {
     }
 }
 
+/// A server that fails only when it is offered session resumption must not be recorded as having
+/// broken TLS.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_cannot_resume_gets_a_full_handshake_at_once() -> Result<()> {
     let authority = Authority::new("ours")?;

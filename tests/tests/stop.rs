@@ -32,6 +32,8 @@ async fn three(directory: &TempDir, delay: Duration) -> Result<Trial> {
     Trial::start(Setting::new(3, Place::loopback(), directory, vec![target])).await
 }
 
+/// A stopping node must not wait for its clients, or for deliveries that have not started, before
+/// it transfers leadership. That would delay its mail by half a minute.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_node_transfers_leadership_at_once_without_duplicates() -> Result<()> {
     let directory = TempDir::new()?;

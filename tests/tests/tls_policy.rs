@@ -26,6 +26,9 @@ fn domain(name: &str, sink: &Sink, rest: &str) -> String {
     format!("<domain {name}>\n smtp-hosts [127.0.0.1]:{port}\n{rest}\n</domain>\n")
 }
 
+/// Under TLS 1.3, a server that requires a client certificate (Exim with `tls_verify_hosts = *`)
+/// rejects the client only after the handshake. This must count as a TLS failure and not as a
+/// malformed EHLO reply, or mail never falls back to plaintext.
 #[tokio::test(flavor = "multi_thread")]
 async fn opportunistic_tls_encrypts_if_possible_and_falls_back_to_plaintext_at_once() -> Result<()>
 {

@@ -465,6 +465,7 @@ fn batch(group: GroupId, previous: OutboxPosition, rows: &[OutboxRow]) -> wire::
 mod tests {
     use super::*;
 
+    /// A batch that exceeds the maximum message size would be rejected and resent forever.
     #[test]
     fn batches_are_bounded() {
         let row = |index, length| OutboxRow { index, n: 0, record: vec![b'x'; length].into() };

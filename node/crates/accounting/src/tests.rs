@@ -354,6 +354,8 @@ async fn stop_closes_streams_so_that_the_server_can_shut_down() {
     assert_eq!(written(node.directory.path()), ["p0.1.0"]);
 }
 
+/// A collector without a quorum must not wait forever for its entry to commit, which would also
+/// block the node's shutdown.
 #[tokio::test(flavor = "multi_thread")]
 async fn streamer_abandons_a_collector_without_quorum() {
     let (node, next) = (Node::start().await, Node::start().await);

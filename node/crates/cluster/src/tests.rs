@@ -225,6 +225,8 @@ async fn node_behind_the_purged_log_gets_a_snapshot() {
     has_stored(&world, &accepted).await;
 }
 
+/// Entries that may be in flight to a replica are not purged. A slow or stalled replica must not
+/// make the leader retain its log until the disk is full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stuck_replica_does_not_prevent_log_purging() {
     let world = World::of(3, 1).await;
@@ -281,6 +283,8 @@ async fn drained_node_leads_nothing_and_removed_node_leaves_the_membership() {
     has_stored(&world, &BTreeSet::from([1, 101, 103, 104])).await;
 }
 
+/// The replacement must take its replicas from the lost node and not from live nodes, or groups
+/// stay one failure away from losing their quorum (chaos run `replace`).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_node_takes_the_replicas_of_a_lost_one() {
     let mut world = World::of(3, 2).await;
@@ -303,6 +307,10 @@ async fn a_new_node_takes_the_replicas_of_a_lost_one() {
     has_stored(&world, &BTreeSet::from([1])).await;
 }
 
+/// A node that does not know a group's leader cannot send accounting rows or lease limits (chaos
+/// run `change-parted`, seed 6). Intermittent failures have also exposed a removed replica that
+/// still considered itself the leader, and a meta leader that kept leading after it became a
+/// learner.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_without_a_replica_still_knows_the_leader() {
     let mut world = World::of(4, 4).await;
@@ -330,6 +338,8 @@ async fn node_without_a_replica_still_knows_the_leader() {
         .await;
 }
 
+/// With five or more nodes, two failures can cost some partitions their quorum. Their leaders must
+/// store new mail in working partitions instead of letting it wait and be rejected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mail_goes_to_other_partitions_while_one_has_no_quorum() {
     let mut world = World::of(5, 3).await;
@@ -398,6 +408,8 @@ async fn node_that_restarts_at_a_new_address_is_found() {
     world.converged().await;
 }
 
+/// Guards against leadership of the accounting group alternating between a preferred node that
+/// cannot write its files and another node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn accounting_leadership_returns_only_to_a_node_that_can_write() {
     let world = World::of(3, 1).await;
@@ -447,6 +459,8 @@ fn like(own: &Steward) -> Steward {
     }
 }
 
+/// If a leadership transfer were cancelled halfway together with the operator's call, no node would
+/// deliver the partition's mail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_transfer_continues_after_its_caller_is_dropped() {
     let world = World::of(3, 1).await;
@@ -520,6 +534,8 @@ impl Groups for Hanging {
     }
 }
 
+/// A leader with a stalled disk still sends heartbeats, and its two followers can commit without
+/// it. Unless it steps down, its partitions neither accept nor deliver mail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_with_a_stalled_disk_steps_down() {
     let world = World::of(3, 1).await;
@@ -557,6 +573,8 @@ async fn concurrent_requests_transfer_every_group_once() {
     world.until("the node leads no group", || led() == 0).await;
 }
 
+/// Guards against a lost update when two pause rules are changed on different nodes at the same
+/// time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_pause_changes_on_different_nodes_are_all_kept() {
     let world = World::of(3, 1).await;
@@ -687,6 +705,8 @@ async fn node_failure_is_detected_by_its_closed_connections() {
     world.until("the node is connected again", || !peers.is_lost(two)).await;
 }
 
+/// Without back-off, each leader reconnects to a dead node hundreds of times a second, which uses
+/// most of a CPU on the nodes that take over its mail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reconnection_attempts_to_a_failed_node_are_limited() {
     const WATCHED: u64 = 3;
@@ -716,6 +736,8 @@ async fn isolated_former_leader_shuts_down_promptly() {
     assert!(stopping.await.is_ok(), "shutdown waits for other nodes to report the leader");
 }
 
+/// If an admitted node that never starts became a voter, the first node would permanently lose its
+/// majority.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_node_that_never_came_up_has_no_vote() {
     let world = World::founded(2).await;

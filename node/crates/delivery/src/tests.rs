@@ -599,6 +599,8 @@ async fn mail_for_unroutable_domains_is_bounced_or_deferred() {
     assert!(retry_at < Timestamp::now() + Duration::from_secs(120), "retry-after-dns-error");
 }
 
+/// Nodes apply a new configuration at slightly different times. Mail for a newly added virtual MTA
+/// must not bounce on a leader that does not know it yet.
 #[actix_rt::test]
 async fn mail_for_an_unknown_virtual_mta_bounces_after_a_grace_period() {
     let site = Site::start("");

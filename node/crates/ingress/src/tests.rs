@@ -510,6 +510,8 @@ fn a_message_whose_reply_was_lost_is_not_stored_twice() {
     });
 }
 
+/// Many clients pipeline `QUIT` after a message. If one disconnects during a slow commit it has not
+/// seen the reply, so its retry must be deduplicated.
 #[test]
 fn a_pipelined_quit_does_not_confirm_the_reply() {
     system(async {
@@ -687,6 +689,8 @@ fn a_reload_opens_and_closes_listeners_and_keeps_the_others() {
     });
 }
 
+/// If an open connection kept the old configuration, mail for a removed virtual MTA would be
+/// accepted and then bounce.
 #[test]
 fn an_open_connection_uses_the_new_virtual_mta_after_a_reload() {
     system(async {

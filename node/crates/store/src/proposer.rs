@@ -366,6 +366,8 @@ mod tests {
 
     use super::*;
 
+    /// An entry can come back in the next leader's snapshot. Reporting it as not stored would store
+    /// the message in a second partition.
     #[tokio::test]
     async fn a_possibly_committed_command_is_never_reported_as_not_stored() {
         for (errors, expected) in [

@@ -351,6 +351,8 @@ async fn a_cancelled_submission_is_stored_once_when_it_is_retried() {
     queue.shutdown().await;
 }
 
+/// A message that is in doubt after a leader change must not get `452` because the queue is busy.
+/// The client would submit it again as a new message, and it would be delivered twice.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_possibly_stored_message_is_never_reported_as_refused() {
     let dir = TempDir::new().unwrap();
@@ -371,6 +373,7 @@ async fn a_possibly_stored_message_is_never_reported_as_refused() {
     assert_eq!(told, Err(SubmitError::Busy), "it will be retried under the same id");
 }
 
+/// Expiry must keep up with new message ids, or the store grows until the disk is full.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_number_of_deduplication_keys_all_expire() {
     let dir = TempDir::new().unwrap();
@@ -682,6 +685,8 @@ impl Peers for Down {
     fn renew(&self, _: NodeId) {}
 }
 
+/// If a message that never reached a dead leader counted as possibly stored, every retry would wait
+/// for that partition although other partitions could accept it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_for_an_unreachable_node_is_reported_as_not_stored() {
     let dir = TempDir::new().unwrap();
@@ -693,6 +698,9 @@ async fn a_command_for_an_unreachable_node_is_reported_as_not_stored() {
     queue.shutdown().await;
 }
 
+/// A meta leader whose clock is far ahead must not expire revocations, which would make revoked
+/// credentials valid again. Nor may it suspend warm-up and the rotation of session ticket secrets
+/// until that date.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clock_that_is_ahead_does_not_undo_a_revocation() {
     let dir = TempDir::new().unwrap();

@@ -363,6 +363,9 @@ mod tests {
     use super::*;
     use crate::testing::World;
 
+    /// A leadership transfer can outlast the three-second leases when a server is slow to reply to
+    /// a final dot. Without a coordinator, all nodes would fall back to their safe shares and low
+    /// rates would stall.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn coordinator_keeps_granting_leases_during_a_leadership_transfer() {
         let world = World::of(3, 1).await;

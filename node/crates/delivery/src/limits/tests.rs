@@ -154,6 +154,8 @@ impl Shared for Elsewhere {
     }
 }
 
+/// With a small connection limit per source address, a node's share can be zero. Unless it requests
+/// a share, the node never sends from that address.
 #[test]
 fn a_source_address_without_a_slot_requests_a_share() {
     let config = config(10, 10);

@@ -379,6 +379,8 @@ mod tests {
         }
     }
 
+    /// If records from an unsigned zone were accepted as the answer for a signed name, an on-path
+    /// attacker could disable DANE.
     #[test]
     fn records_of_unrelated_names_are_rejected() {
         let exchanger = |owner: &str, proof| {

@@ -276,6 +276,8 @@ mod tests {
         assert_eq!(tokens.take(start + LIFETIME, &print(1)), None);
     }
 
+    /// If the queue forgot an id before this cache does, an in-doubt message that the client
+    /// retries after about ten minutes would be stored twice.
     #[test]
     fn the_queue_remembers_ids_longer_than_the_cache() {
         // A message may be stored well before its entry is recorded, while the commit reply is

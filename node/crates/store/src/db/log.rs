@@ -463,6 +463,7 @@ mod tests {
     use super::*;
     use crate::db::testing::entry;
 
+    /// A state machine that waits for disk space must not cause the whole log to be held in memory.
     #[test]
     fn a_lagging_state_machine_does_not_keep_the_log_in_memory() {
         let one = entry(1, 1, "", &["0123456789"]).size_bytes();
@@ -480,6 +481,8 @@ mod tests {
         assert_eq!(first(&tail), Some(19));
     }
 
+    /// With a long queue, more mail can arrive during a snapshot transfer than the log normally
+    /// retains. If these entries were purged, the replica would need one snapshot after another.
     #[test]
     fn entries_appended_during_a_snapshot_are_retained_for_the_replica() {
         let one = entry(1, 1, "", &[]).size_bytes() as u64;

@@ -112,6 +112,9 @@ async fn settle(store: &TestStore) {
     store.applier.apply(Vec::new()).await.unwrap();
 }
 
+/// A node with a slower disk than its peers must not apply a message before its body is written.
+/// Reading the missing body would stop the node, and a kill would leave a message without a body
+/// (chaos run `kill-collector`, seed 1).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stored_waits_until_the_entry_is_on_the_disk() {
     let dir = TempDir::new().unwrap();
@@ -241,6 +244,8 @@ async fn a_body_is_deleted_when_its_message_is_finished_and_its_record_is_purged
     assert_eq!(store.log.read(0..9, None).await.unwrap()[0].bodies().len(), 2);
 }
 
+/// If a body were deleted before its log record, a node that is killed in between could not start
+/// again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_body_stays_until_its_record_is_gone_from_the_disk() {
     let dir = TempDir::new().unwrap();
@@ -483,6 +488,10 @@ fn a_reused_write_ahead_log_is_read_back_after_a_crash() {
 }
 
 /// The receiver is a former leader whose log has different bodies at the snapshot's indexes.
+///
+/// A snapshot's bodies must not overwrite those of uncommitted entries, and truncating these
+/// entries must not delete the snapshot's bodies. Otherwise a node that stops in between cannot
+/// start again (chaos run `snapshot-former-leader`).
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_and_uncommitted_entries_never_mix_their_bodies() {
     let (from_dir, to_dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());

@@ -113,6 +113,9 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
+    /// A node with a nearly full disk still replicates the mail that others accept. Without this
+    /// check, a long queue fills one disk after another until the quorum is lost and no delivery
+    /// can free space.
     #[test]
     fn full_disks_are_reported_when_they_put_a_quorum_at_risk() {
         for (nodes, full, lost, expected) in [

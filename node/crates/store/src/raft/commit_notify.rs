@@ -107,6 +107,8 @@ mod tests {
         }
     }
 
+    /// Polling the stream after its end panics, which would close the connection that all groups
+    /// share.
     #[tokio::test]
     async fn the_input_is_not_polled_after_it_ends_during_a_held_commit() {
         // This stream panics if it is polled after its end, as openraft's does.

@@ -78,6 +78,8 @@ fn by_hand(files: &Files, name: &str, key: &str, authority: &str) -> String {
     read("crt") + &read("key")
 }
 
+/// `openssl x509 -req` can produce X.509 version 1 certificates. A client that presents one must
+/// not fail the handshake, least of all where client certificates are optional.
 #[tokio::test]
 async fn x509_v1_client_certificates_are_verified_like_others() {
     let (files, ours) = (Files::new(), Authority::new("ours"));

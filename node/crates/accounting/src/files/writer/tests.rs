@@ -180,6 +180,8 @@ fn files_rotate_at_local_midnight() {
     check(0, &[NOON + 12 * HOUR, NOON, NOON + 13 * HOUR], &["acct-2016-05-30-0000.csv a b c"]);
 }
 
+/// After a clock that was days ahead is corrected, rotation must not pause until the wrong date is
+/// reached.
 #[test]
 fn a_clock_that_was_days_ahead_does_not_stop_rotation() {
     let mut definition = definition();
@@ -552,6 +554,8 @@ fn readded_webhook_resumes_and_webhook_changed_to_a_file_posts_nothing() {
     assert_eq!(fixture.files("").len(), 4);
 }
 
+/// If the store's disk is replaced and the accounting files survive on another disk, the node must
+/// not write every row a second time.
 #[test]
 fn member_that_lost_its_disk_rewrites_its_files_under_the_same_names() {
     let mut first = Fixture::new(definition());

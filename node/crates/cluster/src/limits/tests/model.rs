@@ -590,6 +590,9 @@ fn limits_hold_under_random_faults() {
     }
 }
 
+/// Seed 95 covers a node that exceeds a lowered rate with an older lease. Seed 151 covers a node
+/// that exceeds a connection limit when its requests arrive but the replies are lost for 17
+/// seconds.
 #[test]
 fn limits_hold_while_they_change() {
     // Regression seeds. With 95, a node sent at the rate of a lease from before the limit was
@@ -726,6 +729,8 @@ fn leases_survive_the_failure_of_their_coordinator() {
     }
 }
 
+/// If a failed node had leased all of a small connection limit (below 20), the other nodes would
+/// have no share and its mail would wait eight seconds after failover.
 #[test]
 fn successor_of_a_node_that_used_the_whole_limit_starts_immediately() {
     for seed in 0..seeds() {

@@ -233,6 +233,8 @@ fn work_added_during_a_page_read_is_not_lost() {
     assert_eq!(recipients(&rows.read(&mut feed, 6, 1)), 1);
 }
 
+/// A message may commit after later ones that are already being read. If the read cursor moved past
+/// it, it would never be delivered.
 #[test]
 fn a_message_committed_out_of_due_order_is_not_skipped() {
     let (mut rows, mut feed) = (Rows::default(), feed());
@@ -250,6 +252,8 @@ fn a_message_committed_out_of_due_order_is_not_skipped() {
     assert_eq!(feed.next(), None);
 }
 
+/// Guards against losing a partition's work when leadership is lost and regained while a page of
+/// the queue is being read.
 #[test]
 fn work_added_during_a_read_that_finds_no_leadership_is_read_again() {
     let (mut rows, mut feed) = (Rows::default(), feed());
@@ -303,6 +307,8 @@ fn new_arrivals_claimed_by_another_owner_are_read_from_the_store() {
     assert_eq!(recipients(&rows.read(&mut feed, 9, 0)), 2);
 }
 
+/// Mail that moves into a rollup's queue may be read there before the mover releases it. It must
+/// not wait until the queue is idle, which can take hours for a large provider.
 #[test]
 fn rows_claimed_by_another_owner_are_reread_while_the_queue_is_busy() {
     let (mut rows, mut feed) = (Rows::default(), feed());

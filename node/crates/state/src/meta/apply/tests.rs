@@ -234,6 +234,8 @@ fn a_configuration_push_must_be_based_on_the_active_version() {
     assert_eq!(cluster.configuration.map(|c| c.version), Some(60));
 }
 
+/// Also checks that a member cannot report an empty address. A restarted node that did so before it
+/// knew its address would become unreachable.
 #[test]
 fn a_format_is_used_when_all_members_read_it() {
     let mut meta = Meta::founded();
